@@ -24,7 +24,7 @@ const FETCH_EVERY: Duration = Duration::from_secs(1);
 const FEW_KEYS: usize = 100;
 /// The backup stays as it is after so many pauses.
 const PAUSES: u32 = 10;
-/// Between two pauses the delayed transactions get this time to finish.
+/// Between two pauses the delayed transactions get this time to finish. A failed call is repeated after it too.
 const REST: Duration = Duration::from_millis(500);
 /// A call is repeated for this long, which is enough to abort the transaction of a dead node.
 const RETRY_FOR: Duration = Duration::from_secs(10);
@@ -281,9 +281,7 @@ impl<'a> CatchUp<'a> {
                 Err(error) if error.code == Code::Unimplemented => {
                     return Err(Split::Failed("the cluster has nodes of an older release".into()));
                 }
-                Err(error) if is_passing(error.code) && Instant::now() < until => {
-                    sleep(BACKUP_PAUSE_MAX).await
-                }
+                Err(error) if is_passing(error.code) && Instant::now() < until => sleep(REST).await,
                 Err(error) => return Err(Split::Failed(error.to_string())),
             }
         };

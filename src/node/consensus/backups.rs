@@ -65,7 +65,7 @@ impl RunningBackups {
         self.shared.lock().notes.expire(self.clock.mono());
     }
 
-    /// Delays a new transaction on these keys. It does not wait for a pause that begins later, nor beyond `latest`.
+    /// Delays a new transaction on these keys. Its wait can become shorter but never longer, and ends by `latest`.
     pub async fn await_pause(&self, keys: &[Participant], mut latest: Mono, metrics: &TransactionMetrics) {
         let began = self.clock.mono();
         let mut has_waited = false;

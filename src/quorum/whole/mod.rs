@@ -18,7 +18,7 @@
 //!    new.** Each commit that the backup has seen has a voter in that majority.
 //! 4. **A node that has forgotten notes never counts again**, whether it was restarted, had no room, or was not asked for too long.
 //! 5. **A node counts only while the ledger has the owners that it had at the beginning.** New owners commit without the old ones.
-//! 6. **A pause ends by itself.** Only progress depends on it, so a node that misses it can't make a backup wrong.
+//! 6. **A pause ends by itself, and so does each wait in it.** Only progress depends on it, so a node that misses it can't make a backup wrong.
 //!
 //! [`notes`] is the part of a replica, and [`census`] decides. `src/node/requests/feed/catch_up.rs` drives them for
 //! `src/cli/backup/whole.rs`, and `src/node/consensus/holds.rs` has rule 1.

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::quorum::transaction::ledger::Participant;
 use crate::types::ids::KeyspaceId;
 use crate::types::limits::{
-    BACKUP_PAUSE_MAX, FEED_LISTED, FEED_LISTED_BYTES, NOTED_BACKUPS, NOTES_BYTES, NOTES_KEPT,
+    BACKUP_DELAY_MAX, BACKUP_PAUSE_MAX, FEED_LISTED, FEED_LISTED_BYTES, NOTED_BACKUPS, NOTES_BYTES,
+    NOTES_KEPT,
 };
 use crate::types::time::Mono;
 
@@ -132,12 +133,12 @@ impl Notes {
         self.0.retain(|_, notes| now < notes.asked + NOTES_KEPT);
     }
 
-    /// When the pauses end that concern a new transaction on these keys. `None` if it may begin now.
+    /// Until when a new transaction on these keys must wait. `None` if it may begin now.
     pub fn paused_until(&self, now: Mono, keys: &[Participant]) -> Option<Mono> {
         let concerns = |notes: &&BackupNotes| {
             now < notes.paused_until && keys.iter().any(|key| notes.keyspaces.contains(&key.keyspace))
         };
-        self.0.values().filter(concerns).map(|notes| notes.paused_until).max()
+        self.0.values().filter(concerns).map(|notes| notes.paused_until.min(now + BACKUP_DELAY_MAX)).max()
     }
 }
 

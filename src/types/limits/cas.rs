@@ -37,8 +37,10 @@ pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
 /// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
 
-/// How long a backup delays new transactions at most. The rest of 0.3 s is left for a timer that rings late.
-pub const BACKUP_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// How long a backup delays one transaction at most. The rest of 0.3 s is left for a timer that rings late.
+pub const BACKUP_DELAY_MAX: Duration = Duration::from_millis(250);
+/// How long a pause lasts at most, in which new transactions are delayed. It is longer, because the running ones must end first.
+pub const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The backups for which a node notes the keys of transactions at a time.
 pub const NOTED_BACKUPS: usize = 256;
 /// The memory of all these notes. A backup fetches its own each second.

@@ -1,4 +1,4 @@
-//! A backup beside two transactions in a row on two keys (`src/quorum/whole/mod.rs`).
+//! A backup beside up to two transactions in a row on two keys (`src/quorum/whole/mod.rs`).
 //!
 //! The notes and the census are the real ones. The ledger has three replicas, which are alike, so the backup hears only the first two.
 //! One of these may be restarted, or the ledger may get new owners of which the backup's node never hears. No transaction obeys a
@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use quoral::effort::effort;
 use quoral::machine::Machine as _;
 use quoral::quorum::transaction::ledger::Participant;
 use quoral::quorum::whole::census::{Census, Noted, Round, Verdict, Voters};
@@ -22,7 +23,6 @@ const ID: NotesId = NotesId(1);
 const KEYSPACE: KeyspaceId = KeyspaceId(1);
 const EPOCH: MapVersion = MapVersion(1);
 const KEYS: [&str; 2] = ["a", "b"];
-const TRANSACTIONS: u8 = 2;
 /// The search ends by itself before this depth.
 const ALL: usize = 100;
 
@@ -51,12 +51,13 @@ enum Fault {
 #[derive(Debug, PartialEq, Eq)]
 enum Flaw {
     Split,
-    /// No fault: it shows that a backup can be whole after it has heard of both transactions.
+    /// No fault: it shows that a backup can be whole after it has heard of all transactions.
     CaughtUp,
 }
 
 #[derive(Debug, Clone, Copy, Hash)]
 struct Setup {
+    transactions: u8,
     fault: Fault,
     bug: Option<Bug>,
     seeks_progress: bool,
@@ -75,7 +76,7 @@ struct Backup {
     setup: Setup,
     /// Each key counts its holds and releases, so an odd one is held.
     keys: [u8; 2],
-    votes: [[bool; 3]; TRANSACTIONS as usize],
+    votes: [[bool; 3]; 2],
     replicas: [Replica; 2],
     has_restarted: bool,
     census: Census,
@@ -141,11 +142,15 @@ impl Backup {
     }
 
     fn steps_of_transactions(&self, next: &mut Vec<Backup>) {
-        for key in (0..2).filter(|key| self.keys[*key] < 2 * TRANSACTIONS && !self.is_undecided(*key)) {
+        for key in
+            (0..2).filter(|key| self.keys[*key] < 2 * self.setup.transactions && !self.is_undecided(*key))
+        {
             next.push(self.after(|world| world.keys[key] += 1));
         }
         let has_moved = |node: usize| self.replicas.get(node).is_some_and(|replica| replica.has_moved);
-        for number in (0..TRANSACTIONS).filter(|number| self.keys.iter().all(|key| *key > 2 * number)) {
+        for number in
+            (0..self.setup.transactions).filter(|number| self.keys.iter().all(|key| *key > 2 * number))
+        {
             let transaction = usize::from(number);
             for node in (0..3).filter(|node| !self.votes[transaction][*node] && !has_moved(*node)) {
                 next.push(self.after(|world| world.vote(transaction, node)));
@@ -261,19 +266,23 @@ impl World for Backup {
         if self.saved[0] != self.saved[1] {
             return Some(Flaw::Split);
         }
-        let has_heard_all = self.census.positions.values().all(|heard| *heard == 2 * u64::from(TRANSACTIONS));
-        (self.setup.seeks_progress && has_heard_all && self.saved[0] == TRANSACTIONS)
+        let has_heard_all =
+            self.census.positions.values().all(|heard| *heard == 2 * u64::from(self.setup.transactions));
+        (self.setup.seeks_progress && has_heard_all && self.saved[0] == self.setup.transactions)
             .then_some(Flaw::CaughtUp)
     }
 }
 
-const RESTART: Setup = Setup { fault: Fault::Restart, bug: None, seeks_progress: false };
+const RESTART: Setup = Setup { transactions: 1, fault: Fault::Restart, bug: None, seeks_progress: false };
 const NEW_OWNERS: Setup = Setup { fault: Fault::NewOwners, ..RESTART };
 
 #[test]
 fn a_backup_that_is_called_whole_has_no_half_transaction() {
-    assert_sound(RESTART, ALL, 10_000);
-    assert_sound(NEW_OWNERS, ALL, 10_000);
+    // The second transaction takes half a minute, so it is left to `./check full`.
+    let transactions = effort(1, 2);
+    for setup in [RESTART, NEW_OWNERS] {
+        assert_sound(Setup { transactions, ..setup }, ALL, effort(1_000, 200_000));
+    }
     assert_found(Setup { seeks_progress: true, ..RESTART }, ALL, Flaw::CaughtUp);
 }
 

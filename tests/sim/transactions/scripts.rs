@@ -12,7 +12,7 @@ use quoral::proto::{
     kv_client::KvClient,
 };
 use quoral::quorum::transaction::ledger::State;
-use quoral::types::limits::{BACKUP_PAUSE_MAX, HOLD_PATIENCE, NOTES_KEPT};
+use quoral::types::limits::{BACKUP_DELAY_MAX, HOLD_PATIENCE, NOTES_KEPT};
 use quoral::version::cas::version::Register;
 
 use super::client::{KEYSPACE, send};
@@ -413,7 +413,7 @@ fn the_pause_and_the_notes_of_a_killed_backup_go_away() {
         script.ask(put_both(1));
         assert_eq!(metrics.transactions.paused.get(), 1);
         let waited = metrics.transactions.pause_longest_seconds.get();
-        assert!(waited > 0.0 && waited < BACKUP_PAUSE_MAX.as_secs_f64() + 0.01, "{waited}");
+        assert!(waited > 0.0 && waited < BACKUP_DELAY_MAX.as_secs_f64() + 0.01, "{waited}");
         assert_eq!(catch_up(script, 0), (proto::CatchUpState::Behind, KEYS.len()));
         assert_eq!(catch_up(script, 0).0, proto::CatchUpState::Quiet);
         script.stage.cluster.run_for(NOTES_KEPT.as_millis() as u64 + 1_000);

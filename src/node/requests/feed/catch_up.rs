@@ -31,8 +31,8 @@ use crate::types::limits::CATCH_UP_BYTES;
 use crate::types::policy::Conflicts;
 use crate::version::codec;
 
-/// One call reads the keys of so many keyspaces, each of which may fill a page.
-const KEYSPACES_AT_ONCE: usize = 8;
+/// One call reads so many groups of keys, each of which may fill a page. A single group would begin too slowly for a pause.
+const GROUPS_AT_ONCE: usize = 16;
 
 /// Keys with their encoded records.
 type Records = Vec<(Participant, Bytes)>;
@@ -137,12 +137,18 @@ impl Coordinator {
         map: &Arc<ClusterMap>,
         keys: Vec<Participant>,
     ) -> Result<Records, Failure> {
+        let group_size = keys.len().div_ceil(GROUPS_AT_ONCE / 2);
         let mut by_keyspace: BTreeMap<KeyspaceId, Vec<Key>> = BTreeMap::new();
         for Participant { keyspace, key } in keys {
             by_keyspace.entry(keyspace).or_default().push(key);
         }
-        let some = by_keyspace.into_iter().take(KEYSPACES_AT_ONCE);
-        let results = join_all(some.map(|(keyspace, keys)| self.read_keyspace(map, keyspace, keys))).await;
+        let mut reads = Vec::new();
+        for (keyspace, keys) in &by_keyspace {
+            for group in keys.chunks(group_size).take(GROUPS_AT_ONCE - reads.len()) {
+                reads.push(self.read_keyspace(map, *keyspace, group.to_vec()));
+            }
+        }
+        let results = join_all(reads).await;
         let mut records = Vec::new();
         let mut bytes = 0;
         let mut failure = None;
