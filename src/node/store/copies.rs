@@ -67,12 +67,12 @@ impl Writer {
         let ApplyResult { mut outcome, change, damage, had_late_copy, newer } =
             applied.map_err(|error| load_cause(&error))?;
         // Only the copies of reads come here without a check for room.
-        if matches!(origin, Origin::Read | Origin::Copy)
+        let needs_reserve = matches!(origin, Origin::Read | Origin::Copy)
             && change.is_some()
             && damage.is_none()
-            && !has_room_for(&*self.storage, storage_key, record.has_value(), bytes.len())
-        {
-            self.use_reserve(Share::Reads, bytes.len())?;
+            && !has_room_for(&*self.storage, storage_key, record.has_value(), bytes.len());
+        if needs_reserve {
+            self.check_reserve(Share::Reads)?;
         }
         match (*origin, &outcome, newer) {
             // It came from a read earlier, and was replaced since. So this replica has stored it.
@@ -133,6 +133,9 @@ impl Writer {
                 let write = if is_unlisted { Self::write_unlisted } else { Self::write_records };
                 let record = change.map(|change| (&storage_key[..], HashedChange::of(storage_key, change)));
                 write(self, record.as_slice(), Vec::new(), batch)?;
+                if needs_reserve {
+                    self.disks.reserve.count(Share::Reads, bytes.len());
+                }
             }
             _ => {}
         }

@@ -31,15 +31,25 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Takes room for a record. Returns false if the share is used up. `disk` is `None` if its size is not known.
-    pub fn take(&self, share: Share, bytes: usize, disk: Option<DiskSpace>) -> bool {
-        let (taken, part) = match share {
-            Share::Reads => (&self.reads, RESERVE_PART_FOR_READS),
-            Share::Ledger => (&self.ledger, RESERVE_PART_FOR_LEDGER),
+    fn taken(&self, share: Share) -> &AtomicU64 {
+        match share {
+            Share::Reads => &self.reads,
+            Share::Ledger => &self.ledger,
+        }
+    }
+
+    /// Whether a share can take another record. `disk` is `None` if its size is not known.
+    pub fn has_room(&self, share: Share, disk: Option<DiskSpace>) -> bool {
+        let part = match share {
+            Share::Reads => RESERVE_PART_FOR_READS,
+            Share::Ledger => RESERVE_PART_FOR_LEDGER,
         };
-        let most = disk.map_or(DISK_RESERVE_BYTES, DiskSpace::reserve) / part;
-        let add = |taken: u64| (taken < most).then_some(taken + bytes as u64);
-        taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.taken(share).load(Ordering::Relaxed) < disk.map_or(DISK_RESERVE_BYTES, DiskSpace::reserve) / part
+    }
+
+    /// Counts a record once it is written. Before that its job may run twice (`attempt.rs`).
+    pub fn count(&self, share: Share, bytes: usize) {
+        self.taken(share).fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Must be called while the disk has room, which shows that its reserve is free.
@@ -57,7 +67,14 @@ mod tests {
     fn each_share_ends_at_its_own_bound_until_there_is_room() {
         let disk = Some(DiskSpace { size: 16_000, free: 0 });
         let reserve = Reserve::default();
-        let records = |share, bytes| (0..100).filter(|_| reserve.take(share, bytes, disk)).count();
+        let records = |share, bytes| {
+            let mut stored = 0;
+            while reserve.has_room(share, disk) {
+                reserve.count(share, bytes);
+                stored += 1;
+            }
+            stored
+        };
         assert_eq!((records(Share::Ledger, 25), records(Share::Reads, 25)), (5, 20));
         reserve.renew();
         assert_eq!((records(Share::Ledger, 25), records(Share::Reads, 9_000)), (5, 1));

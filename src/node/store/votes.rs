@@ -79,8 +79,10 @@ impl Writer {
         })?;
         let old = old.map(|old| old.record);
         let grows = version.register.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
+        let mut share = None;
         if grows && let Err(full) = self.check_room(bytes.len()) {
-            self.use_reserve(self.share_for(storage_key, version).ok_or(full)?, bytes.len())?;
+            share = self.share_for(storage_key, version);
+            self.check_reserve(share.ok_or(full)?)?;
         }
         let stored =
             old.as_ref().map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
@@ -99,6 +101,9 @@ impl Writer {
         self.force_sync(storage_key);
         let written = self.write_record(storage_key, &mut batch, Some(change));
         promises.lock().end_accept(written.is_ok().then_some(version.ballot));
+        if let (Ok(()), Some(share)) = (&written, share) {
+            self.disks.reserve.count(share, bytes.len());
+        }
         match written {
             Ok(()) => Ok(Response::Accepted),
             // Not even the reserve is left. The coordinator must learn that, because it may find a way without a write.

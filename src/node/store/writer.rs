@@ -308,9 +308,9 @@ impl Writer {
         full_disks(&self.map.borrow(), &[me])
     }
 
-    /// Takes room in the reserve for a record that does not fit on the disk otherwise.
-    pub(super) fn use_reserve(&self, share: Share, bytes: usize) -> Result<(), Cause> {
-        let has_room = self.disks.reserve.take(share, bytes, self.storage.disk_space());
+    /// Refuses a record that needs this share of the reserve, if that is used up.
+    pub(super) fn check_reserve(&self, share: Share) -> Result<(), Cause> {
+        let has_room = self.disks.reserve.has_room(share, self.storage.disk_space());
         if has_room { Ok(()) } else { Err(self.disk_full()) }
     }
 

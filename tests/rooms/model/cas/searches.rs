@@ -14,6 +14,9 @@ pub const READER: Setup = Setup { requests: &[at(0, Add(1)), at(1, Read)], copie
 /// The condition of the second write holds only for a version that may never be decided.
 pub const DEPENDENT_WRITE: Setup =
     Setup { requests: &[at(0, Put(1)), at(1, Swap(Some(1), 2))], retries: 1, ..THREE_NODES };
+/// The add may be told "not applied" only if no read can find its sum.
+const FULL_DISKS: Setup =
+    Setup { requests: &[at(0, Add(10)), at(1, Read)], full: &[1, 2], retries: 1, copies: 1, ..THREE_NODES };
 pub const SLOW_DISK: Setup = Setup { slow_disk: Some(2), ..TWO_ADDS };
 pub const RESTART: Setup = Setup { faults: &[(2, Restart)], ..TWO_ADDS };
 pub const FORGETTING: Setup = Setup { faults: &[(2, ForgottenPromises)], ..TWO_ADDS };
@@ -154,11 +157,16 @@ fn a_slow_get() {
     assert_sound(Setup { requests, copies: 1, ..THREE_NODES }, 60_000);
 }
 
-/// The add is told "not applied" only if no read can find its sum.
 #[test]
 fn a_retreat_from_full_disks() {
-    let requests = const { &[at(0, Add(10)), at(1, Read)] };
-    assert_sound(Setup { requests, full: &[1, 2], retries: 1, copies: 1, ..THREE_NODES }, 2_000);
+    let refused = &[Submit(0), Ask(0, 0), Ask(0, 1), Ask(0, 0), Ask(0, 1), Ask(0, 2)];
+    assert_sound(Setup { prefix: refused, copies: 0, ..FULL_DISKS }, 500);
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn full_disks_and_a_copy() {
+    assert_sound(FULL_DISKS, 200_000);
 }
 
 #[test]
