@@ -10,6 +10,9 @@ use crate::proto::{NodeStatus, RecentFailures, StatusResponse};
 use crate::text::escape::printable;
 use crate::types::limits::FAILURES_LAST;
 
+/// Fewer failures than this may be separate accidents.
+const LASTING_COUNT: u64 = 5;
+
 /// Reads or writes.
 #[derive(Debug, Clone, Copy)]
 pub enum Requests {
@@ -26,11 +29,12 @@ impl Requests {
         })
     }
 
-    /// Whether they have kept failing for a while, on one node or on one after the other.
+    /// Whether several have failed on one node, over some time.
     fn keep_failing(self, status: &StatusResponse) -> bool {
-        let first = self.failed(status).map(|(_, failed)| failed.first_ago_ms).max().unwrap_or(0);
-        let last = self.failed(status).map(|(_, failed)| failed.last_ago_ms).min().unwrap_or(0);
-        u128::from(first.saturating_sub(last)) >= FAILURES_LAST.as_millis()
+        self.failed(status).any(|(_, failed)| {
+            let span_ms = failed.first_ago_ms.saturating_sub(failed.last_ago_ms);
+            failed.count >= LASTING_COUNT && u128::from(span_ms) >= FAILURES_LAST.as_millis()
+        })
     }
 
     /// What follows "writes" or "reads" in the verdict. `None` if none has failed.

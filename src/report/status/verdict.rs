@@ -186,10 +186,11 @@ mod tests {
 
     #[test]
     fn any_failure_changes_the_words_and_only_lasting_ones_the_exit_code() {
-        let said = |ages: &[(u64, u64)]| {
-            let node = |&(first_ago_ms, last_ago_ms): &(u64, u64)| proto::NodeStatus {
+        let said = |series: &[(u64, u64, u64)]| {
+            let node = |&(count, first_ago_ms, last_ago_ms): &(u64, u64, u64)| proto::NodeStatus {
                 state: "alive".into(),
                 failed_reads: Some(proto::RecentFailures {
+                    count,
                     first_ago_ms,
                     last_ago_ms,
                     keyspace: "carts".into(),
@@ -198,16 +199,17 @@ mod tests {
                 ..Default::default()
             };
             let status =
-                proto::StatusResponse { nodes: ages.iter().map(node).collect(), ..Default::default() };
+                proto::StatusResponse { nodes: series.iter().map(node).collect(), ..Default::default() };
             (text(&status), is_refusing(&status))
         };
+        let passing = ("Writes fine, reads of some keys have just failed in carts.".to_owned(), false);
+        for series in [&[(99, 9_000, 8_000)][..], &[(2, 6_000, 0)], &[(99, 6_000, 6_000), (99, 0, 0)]] {
+            assert_eq!(said(series), passing, "{series:?}");
+        }
         assert_eq!(
-            said(&[(9_000, 8_000)]),
-            ("Writes fine, reads of some keys have just failed in carts.".into(), false)
+            said(&[(5, 6_000, 1_000)]),
+            ("Writes fine, reads of some keys keep failing in carts.".into(), true)
         );
-        let lasting = ("Writes fine, reads of some keys keep failing in carts.".to_owned(), true);
-        assert_eq!(said(&[(6_000, 1_000)]), lasting);
-        assert_eq!(said(&[(6_000, 6_000), (0, 0)]), lasting);
     }
 
     #[test]
