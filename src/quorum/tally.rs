@@ -86,6 +86,13 @@ impl Tally {
         }
     }
 
+    /// The same tally if only these nodes had acknowledged, and all others that have answered had failed.
+    pub fn with_acks_of(&self, nodes: &[NodeId]) -> Tally {
+        let answered = self.acks.iter().chain(&self.failures).copied();
+        let (acks, failures) = answered.partition(|node| nodes.contains(node));
+        Tally { sets: self.sets.clone(), acks, failures }
+    }
+
     /// The number of nodes that have acknowledged the request.
     pub fn acks(&self) -> usize {
         self.acks.len()

@@ -228,6 +228,18 @@ fn no_further_put_is_stored_until_the_full_replicas_have_room() {
     }
 }
 
+#[test]
+fn a_cas_value_that_does_not_grow_needs_no_room() {
+    apart!();
+    for seed in crate::script::seeds() {
+        let mut script = with_keys(seed);
+        (0..ROOMY).for_each(|node| fill(&script.stage.cluster, node));
+        assert_eq!(script.puts([put(CAS, 0, 500)]).len(), 1);
+        assert!(script.puts([put(CAS, 0, 19)]).is_empty());
+        assert_eq!(script.get(0, get(CAS, 0)).unwrap(), 19);
+    }
+}
+
 /// One node is full and has missed all puts, and another is down. So each get must store its value on the full one.
 #[test]
 fn reads_use_a_bounded_reserve_and_status_says_when_they_fail() {
@@ -260,16 +272,16 @@ fn reads_use_a_bounded_reserve_and_status_says_when_they_fail() {
             verdict::text(&script.status()).contains("reads fine"),
             "the client has given too little time"
         );
-        for key in fitting..keys.end {
+        for key in (fitting..keys.end).cycle().take(6) {
             let error = script.get(ROOMY, get(keyspace_of(key), key)).unwrap_err();
             assert!(error.message().contains("is full"), "{error}");
-            script.stage.cluster.run_for(FAILURES_LAST.as_millis() as u64 / 2);
+            script.stage.cluster.run_for(FAILURES_LAST.as_millis() as u64 / 4);
         }
         let status = script.status();
         let said = verdict::text(&status) + &notes::text(&status);
         assert!(said.contains("reads of some keys keep failing in "), "{said}");
         assert!(
-            said.lines().any(|line| line.starts_with("3 reads have failed") && line.contains("is full")),
+            said.lines().any(|line| line.starts_with("6 reads have failed") && line.contains("is full")),
             "{said}"
         );
 

@@ -61,7 +61,7 @@ impl Consensus {
             && !route.keyspace.is_internal()
             && let Some(bytes) = write.mutation.room()
         {
-            self.check_disks(route, bytes).map_err(Failure::early)?;
+            self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
         }
         let (reply, answer) = oneshot::channel();
         let waiter = Waiter { reply, trace: Trace::current() };
@@ -79,14 +79,13 @@ impl Consensus {
         answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into())).in_doubt()))
     }
 
-    /// Refuses a value if this node or too many others have no room for it.
-    fn check_disks(&self, route: &Route, bytes: usize) -> Result<(), Cause> {
+    /// The full home replicas of a key, if this node knows that they leave no majority for a value.
+    pub fn full_replicas(&self, route: &Route) -> Option<Nodes> {
         let Acceptor { committer, clock, .. } = &*self.acceptor;
-        committer.check_room(bytes)?;
+        let is_full = committer.disks().is_full() && committer.check_room(0).is_err();
         let reachable = route.homes.iter().copied().filter(|node| self.is_reachable(*node));
-        let full =
-            committer.disks().in_the_way(reachable, route.replicas.owners.quorum.usual().w, || clock.mono());
-        full.map_or(Ok(()), |full| Err(full_disks(&route.map, &full)))
+        let majority = route.replicas.owners.quorum.usual().w;
+        committer.disks().in_the_way(reachable, is_full.then_some(self.me), majority, || clock.mono())
     }
 }
 
@@ -286,8 +285,11 @@ impl RunningKey {
             self.route = newer;
         }
         self.report = PollReport::default();
+        let full =
+            if self.route.keyspace.is_internal() { None } else { self.consensus.full_replicas(&self.route) };
+        let has_room = full.is_none();
         if !self.machine.is_retreating() {
-            self.full.clear();
+            self.full = full.unwrap_or_default();
         }
         let owners = &self.route.replicas.owners;
         let mut voters = Tally::new(owners.nodes.clone(), owners.quorum.usual().w);
@@ -312,7 +314,7 @@ impl RunningKey {
         let mut promises = acceptor.promises.lock();
         let ballot =
             CasBallot { epoch: self.route.owners().epoch, number: promises.issue(), process, sequel: 0 };
-        Plan { ballot, low_water: promises.low_water(), voters, moment, random }
+        Plan { ballot, low_water: promises.low_water(), voters, has_room, moment, random }
     }
 
     fn carry_out(&mut self, effect: Effect) {

@@ -8,6 +8,7 @@ use crate::gossip::digest::NodeReport;
 use crate::node::host::env::{Clock as _, ClusterClock};
 use crate::node::requests::Coordinator;
 use crate::node::service::clients::NodeService;
+use crate::ring::layout::ClusterMap;
 use crate::rpc::link::Heard;
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::telemetry::keyspaces::SiteLag;
@@ -47,9 +48,15 @@ fn site_lag(SiteStatus { keyspace, site, marks, .. }: SiteStatus, now: WallMs) -
 }
 
 /// Asks the nodes that have refused a value whether they are still full. A put that found this out could stay on a minority.
-fn ask_full_disks(coordinator: &Coordinator) {
+/// A full node sends no values, so it asks all members.
+fn ask_full_disks(coordinator: &Coordinator, map: &ClusterMap) {
     let now = coordinator.clock.mono();
-    for node in coordinator.disks.refusing(now) {
+    let mut nodes = coordinator.disks.refusing(now);
+    if coordinator.disks.is_full() {
+        nodes =
+            map.layout.members.iter().map(|member| member.id).filter(|id| *id != coordinator.me).collect();
+    }
+    for node in nodes {
         let disks = coordinator.disks.clone();
         let note = move |heard: Heard<DiskReport>| match heard.answer {
             Ok(report) if report.is_full => disks.refused_by(node, now),
@@ -69,7 +76,7 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
     loop {
         let map = maps.borrow_and_update().clone();
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
-        ask_full_disks(coordinator);
+        ask_full_disks(coordinator, &map);
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
         metrics.members.set(map.layout.members.len() as u64);

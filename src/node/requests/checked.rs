@@ -238,7 +238,7 @@ impl Coordinator {
             return full(&[self.me]);
         }
         let reachable = plan.homes.iter().filter(|(_, is_reachable)| *is_reachable).map(|(node, _)| *node);
-        match self.disks.in_the_way(reachable, plan.w, || self.clock.mono()) {
+        match self.disks.in_the_way(reachable, None, plan.w, || self.clock.mono()) {
             Some(refusing) if plan.fallbacks.is_empty() => full(&refusing),
             Some(_) | None => Ok(()),
         }

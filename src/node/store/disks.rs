@@ -95,17 +95,20 @@ impl Disks {
     }
 
     /// The full ones among the `reachable` replicas, if it is only because of them that fewer than `w` can take a value.
+    /// `own` is this node, if it is full.
     pub fn in_the_way(
         &self,
         reachable: impl Iterator<Item = NodeId>,
+        own: Option<NodeId>,
         w: u8,
         now: impl FnOnce() -> Mono,
     ) -> Option<Nodes> {
-        if self.refused.lock().is_empty() {
+        if own.is_none() && self.refused.lock().is_empty() {
             return None;
         }
         let now = now();
-        let (full, taking): (Nodes, Nodes) = reachable.partition(|node| self.has_refused(*node, now));
+        let (full, taking): (Nodes, Nodes) =
+            reachable.partition(|node| own == Some(*node) || self.has_refused(*node, now));
         let w = usize::from(w);
         (taking.len() < w && taking.len() + full.len() >= w).then_some(full)
     }

@@ -53,6 +53,8 @@ pub struct Plan {
     pub low_water: BallotNumber,
     /// A majority of each list of owners. Those that can't be reached have failed already.
     pub voters: Tally,
+    /// False if too many voters are known to be full. Then only the writes that need no room take effect (rule 14).
+    pub has_room: bool,
     /// Commands are judged at this time.
     pub moment: Moment,
     /// Chooses the pause if the ballot is outbid.

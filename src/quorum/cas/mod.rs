@@ -33,7 +33,7 @@
 //!     write one round trip. It proves nothing about the present, so a command that writes nothing can't use it.
 //! 14. **If a majority has no room for a version, the coordinator *retreats*:** it begins again with the promises of those replicas
 //!     alone, and leaves out the writes that need room. Paxos allows any majority. Otherwise the version stays on the others, and
-//!     each read that meets it must bring it to the full disks.
+//!     each read that meets it must bring it to the full disks. While it knows that the disks are full, it leaves such writes out from the start.
 //!
 //! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
 //!

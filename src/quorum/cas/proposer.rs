@@ -119,12 +119,6 @@ impl Round {
     fn new(plan: Plan, phase: Phase, until: Mono) -> Round {
         Round { tally: plan.voters.clone(), plan, phase, until, full: Nodes::new() }
     }
-
-    fn is_majority_full(&self) -> bool {
-        let mut tally = self.plan.voters.clone();
-        self.full.iter().for_each(|node| tally.ack(*node));
-        tally.verdict() == Verdict::Met
-    }
 }
 
 /// The state machine. Its driver sends [`Event::Begin`] whenever [`Proposer::wants_plan`], and [`Event::Alarm`] at [`Proposer::alarm`].
@@ -255,7 +249,7 @@ impl Proposer {
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
         let mut first_deferred = self.batch.len();
-        let is_retreating = self.is_retreating();
+        let must_fit = self.is_retreating() || !plan.has_room;
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
             for (at, pending) in
                 self.batch.iter_mut().enumerate().filter(|(_, pending)| pending.pass() == pass)
@@ -264,7 +258,7 @@ impl Proposer {
                     first_deferred = at;
                     break;
                 }
-                let result = if is_retreating {
+                let result = if must_fit {
                     draft.run_in_place(&pending.command, pending.sent_in)
                 } else {
                     Some(draft.run(&pending.command, pending.sent_in))
@@ -341,8 +335,12 @@ impl Proposer {
         }
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
-            Verdict::Impossible if !self.is_retreating() && round.is_majority_full() => {
-                self.retreat = round.full
+            Verdict::Impossible if !self.is_retreating() && !round.full.is_empty() => {
+                match round.tally.with_acks_of(&round.full).verdict() {
+                    Verdict::Met => self.retreat = round.full,
+                    Verdict::Pending => self.round = Some(round),
+                    Verdict::Impossible => self.fail(effects),
+                }
             }
             Verdict::Impossible => self.fail(effects),
             Verdict::Met => self.advance(now, round, effects),

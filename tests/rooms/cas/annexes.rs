@@ -84,6 +84,7 @@ impl Key {
         let plan = Plan {
             ballot: ballot(self.ballots),
             low_water: BallotNumber(0),
+            has_room: true,
             voters: Tally::new([1, 2, 3].map(NodeId), 2),
             moment: Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(1), mono },
             random: 0,

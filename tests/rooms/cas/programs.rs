@@ -115,6 +115,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
         let begin = Event::Begin(Plan {
             ballot: ballot(2),
             low_water: BallotNumber(0),
+            has_room: true,
             voters,
             moment: NOW,
             random: 0,

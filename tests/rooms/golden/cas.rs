@@ -139,7 +139,7 @@ struct ProposerScript {
     sent: Option<Arc<CasVersion>>,
 }
 
-/// The owners are n1, n2 and n3. `begin` names a second list with `next=`.
+/// The owners are n1, n2 and n3. `begin` names others with `owners=`, and a second list with `next=`. With `full` they have no room.
 pub fn proposer(_: &[&str]) -> Box<dyn Scripted> {
     Box::<ProposerScript>::default()
 }
@@ -149,12 +149,15 @@ impl ProposerScript {
         let heard = |from, response| Event::Heard(self.poll, node(from), Some(response));
         match *words {
             ["begin", text, ..] => {
-                let old = Tally::new(nodes("n1,n2,n3"), 2);
+                let owners = nodes(options(words).get("owners").map_or("n1,n2,n3", |owners| owners));
+                let majority = owners.len() as u8 / 2 + 1;
+                let old = Tally::new(owners, majority);
                 let voters = options(words).get("next").map_or(old.clone(), |next| old.and(nodes(next), 2));
                 let low_water = BallotNumber(number(words, "mark").unwrap_or(0));
                 Event::Begin(Plan {
                     ballot: ballot(text),
                     low_water,
+                    has_room: !words.contains(&"full"),
                     voters,
                     moment: moment(now, words),
                     random: 0,

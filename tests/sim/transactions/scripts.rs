@@ -310,6 +310,22 @@ fn held_keys_are_read_and_deleted_on_full_disks() {
 }
 
 #[test]
+fn on_full_disks_a_new_put_leaves_no_record_and_a_repeat_gets_its_answer() {
+    apart!();
+    play(|script| {
+        let first = script.ask(put_both(1));
+        (0..3).for_each(|node| fill(&script.stage.cluster, node));
+        script.stage.cluster.run_for(2_500);
+        let records = |script: &Script| registers(&script.stage, WITNESS, quoral::ring::ledger::LEDGER).len();
+        let before = records(script);
+        let failure = script.run(send(script.stage.client.clone(), WITNESS, put_both(20))).unwrap_err();
+        assert!(!failure.may_apply && failure.why.contains("is full"), "{}", failure.why);
+        assert_eq!(records(script), before);
+        assert_eq!(script.ask(put_both(1)), first);
+    });
+}
+
+#[test]
 fn a_refusal_and_its_repeat_name_the_held_key_as_unjudged() {
     apart!();
     play(|script| {

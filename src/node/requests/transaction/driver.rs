@@ -16,6 +16,7 @@ use crate::machine::Machine as _;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::holds::caused_by;
 use crate::node::host::tasks::spawn_boxed;
+use crate::node::store::disks::full_disks;
 use crate::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State};
 use crate::quorum::transaction::runner::{Answer, Effect, Event, HoldState, Plan, Runner};
 use crate::ring::route::Route;
@@ -62,6 +63,12 @@ struct Driver {
 }
 
 impl Part {
+    fn lack_of_room(&self, consensus: &Consensus) -> Option<Cause> {
+        self.action.mutation.room()?;
+        let full = consensus.full_replicas(&self.route)?;
+        Some(full_disks(&self.route.map, &full))
+    }
+
     fn participant(&self) -> Participant {
         Participant { keyspace: self.route.keyspace.id, key: self.action.target.key.clone() }
     }
@@ -75,6 +82,21 @@ fn fingerprint(parts: &[Part]) -> [u8; 16] {
         hasher = postcard::to_io(&fields, hasher).expect("a hasher takes any bytes");
     }
     hasher.finish()
+}
+
+/// Refuses a new transaction whose values have no room. Its record would take from the reserve that those with only deletes need.
+async fn check_disks(
+    consensus: &Arc<Consensus>,
+    parts: &[Part],
+    token: Token,
+    deadline: Mono,
+) -> Result<(), Failure> {
+    let Some(cause) = parts.iter().find_map(|part| part.lack_of_room(consensus)) else { return Ok(()) };
+    // A repeat must still get its first answer.
+    match Box::pin(consensus.call(token, &Call::Read, deadline)).await? {
+        CallResult::Found(None) => Err(Failure::early(cause)),
+        CallResult::Found(Some(_)) | CallResult::Released => Ok(()),
+    }
 }
 
 pub async fn run(
@@ -110,6 +132,7 @@ pub async fn run(
         timeout: for_holds,
     };
     let token = Token(request_id.unwrap_or_else(|| consensus.random_id()).0.to_be_bytes());
+    check_disks(consensus, &parts, token, deadline).await?;
     let machine = Runner::new(Plan { token, entry, began, is_id_final });
     let judged = vec![Judged::default(); parts.len()];
     let driver = Driver {
@@ -123,7 +146,7 @@ pub async fn run(
     };
     let (reply, answer) = oneshot::channel();
     spawn_boxed(driver.drive(machine, reply));
-    match timeout(left, answer).await {
+    match timeout(Duration::from_micros(deadline.micros_since(clock.mono())), answer).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) | Err(_) => Err(Failure::early(Cause::TooFewAcks).in_doubt()),
     }

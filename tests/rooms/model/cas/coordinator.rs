@@ -152,7 +152,11 @@ impl Cluster<'_> {
         let ballot = CasBallot { epoch: self.ballot_epoch(epoch), number, process, sequel: 0 };
         let low_water = self.replicas[node].promises.low_water();
         self.coordinator(node).epoch = epoch;
-        self.feed(node, Mono(0), Event::Begin(Plan { ballot, low_water, voters, moment, random: 0 }));
+        self.feed(
+            node,
+            Mono(0),
+            Event::Begin(Plan { ballot, low_water, voters, has_room: true, moment, random: 0 }),
+        );
     }
 
     pub fn ask(&mut self, node: usize, replica: usize) -> Option<()> {
