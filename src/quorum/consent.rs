@@ -22,7 +22,7 @@
 //! 8. When a get has returned a version, a majority has counted its stamp, and no greater offer of that write can succeed. So a replica
 //!    that learns of this withdraws its consents to such offers by itself (`src/node/requests/unhide.rs`).
 //! 9. A replica consents to a *rescue* as to a firm offer, but only while it hides a version of that write (`rescue.rs`). Otherwise the
-//!    new stamp could replace a write that had ended before, although no client has asked for that. A *poll* changes nothing.
+//!    new stamp could replace a strict write that had ended before, although no client has asked for that. A *poll* changes nothing.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;

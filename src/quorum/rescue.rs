@@ -7,8 +7,8 @@
 //!
 //! Rules, each with a script in `scripts/rescue_*.txt`:
 //! 1. A rescue makes no quick offer, because its write is not new. It only asks what the replicas know. And its firm offer is one to
-//!    which a replica consents only while it hides a version of the write (rule 9 of `consent.rs`). A majority has each write that has
-//!    replaced this one, so a rescue never brings back a value that was overwritten.
+//!    which a replica consents only while it hides a version of the write (rule 9 of `consent.rs`). A majority has each strict write that has
+//!    replaced this one, so a rescue never undoes such a write.
 //! 2. A rescue trusts no replica that may have lost the request id. Its predecessor may have shown the write to a get, and with a new
 //!    stamp clients could see it twice. A rescue does not know how old the id is, so it names the greatest age ([`ID_AGE`]).
 //! 3. The hidden stamp is *final* if a majority of the owners is trusted and has counted it. No greater offer has found a majority then,
@@ -22,7 +22,8 @@
 //!   clients have seen the write, or the greater stamp is stored somewhere. If it is down, or is not trusted, no choice is safe. Gets fail
 //!   until it is back, the key is written, or the consents expire.
 //! - The same holds if replicas have counted a stamp whose only version was on a disk that is lost.
-//! - Like a repeat, a rescue can win against a write that runs at the same time.
+//! - Like a repeat, a rescue can win against a write that runs at the same time. It also wins against a later write that is sloppy or has
+//!   a small `w`, if the replicas that consent have not got that yet. The driver first spreads what the reachable replicas have.
 //! - The model does not change the number of replicas. If that falls by two or more at once, the majority of rule 3 may be a
 //!   minority of the earlier owners.
 

@@ -105,7 +105,7 @@ pub struct Metrics {
     /// Writes that needed a new, greater stamp, because a replica already had a greater stamp than their
     /// first one.
     pub restamps: Counter,
-    /// Interrupted writes that this node has finished with a new stamp (`src/quorum/rescue.rs`).
+    /// Interrupted writes that this node has finished (`src/quorum/rescue.rs`). Several nodes can count the same write.
     pub rescues: Counter,
     /// Writes after which a key had more siblings than the warning level.
     pub many_siblings: Counter,
