@@ -19,7 +19,7 @@ pub fn fixture(name: &str) -> Place {
 
 #[test]
 fn format_1_is_restored_with_its_settings_and_users() {
-    for name in ["format-1-27f012a5", "format-1"].into_iter().take(effort(1, 2)) {
+    for name in ["format-1-0.3.0", "format-1-27f012a5", "format-1"].into_iter().take(effort(1, 3)) {
         println!("{name}");
         assert_restored(fixture(name));
     }
