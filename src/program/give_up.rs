@@ -49,9 +49,10 @@ use crate::replica::quarantine::{self, Quarantine, QuarantineEntry};
 use crate::replica::stored::{self, Damage, LoadError, RecordState};
 use crate::ring::preflist::homes;
 use crate::storage::span::Span;
-use crate::storage::{Batch, StorageError, schema};
+use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
+use crate::types::limits::SCRUB_BYTES;
 
 /// Abandon damaged records that have no other replica.
 ///
@@ -187,24 +188,29 @@ impl GiveUpArgs {
             return Ok(vec![schema::record_key(place.partition, place.keyspace.id, &key)]);
         }
         let only = only_keyspace(offline, global)?;
-        let salvage = || offline.storage.upkeep().map_or(Ok(false), |upkeep| upkeep.salvage());
-        loop {
-            let mut damaged = Vec::new();
-            let read = scan_around(&*offline.storage, &all_records(), &mut |key, value| {
-                let is_wanted =
-                    only.is_none_or(|only| schema::split_range(key).is_some_and(|(_, id)| id == only));
-                if is_wanted && stored::decode(key, value).is_err() {
-                    damaged.push(key.to_vec());
-                }
-                true
-            });
-            match read {
-                // The node has not met this damage yet. It would do the same, and nothing readable is lost by that.
-                Err(StorageError::Corrupt(_)) if salvage() == Ok(true) => {}
-                read => return read.map(|()| damaged).map_err(|error| storage_error(&error)),
+        salvage_files(&*offline.storage).map_err(|error| storage_error(&error))?;
+        let mut damaged = Vec::new();
+        let read = scan_around(&*offline.storage, &all_records(), &mut |key, value| {
+            let is_wanted =
+                only.is_none_or(|only| schema::split_range(key).is_some_and(|(_, id)| id == only));
+            if is_wanted && stored::decode(key, value).is_err() {
+                damaged.push(key.to_vec());
             }
-        }
+            true
+        });
+        read.map(|()| damaged).map_err(|error| storage_error(&error))
     }
+}
+
+/// Finds the damage that the node has not met yet, as its scrub would. Nothing readable is lost by that. A scan is not enough,
+/// because it steps over lost ranges, where another file may be damaged too.
+fn salvage_files(storage: &dyn Storage) -> Result<(), StorageError> {
+    let Some(upkeep) = storage.upkeep() else { return Ok(()) };
+    let mut next = Some(Vec::new());
+    while let Some(from) = next {
+        next = upkeep.check_files(&from, SCRUB_BYTES)?.next;
+    }
+    Ok(())
 }
 
 /// The keyspace of `--keyspace`, if that was given.
