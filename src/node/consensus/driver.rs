@@ -143,12 +143,15 @@ impl Driver for RunningKey {
 
     fn new(consensus: &Arc<Consensus>, order: KeyOrder, address: Address<KeyOrder>, _: Mono) -> RunningKey {
         let KeyOrder { claim, route, key, head_start } = order;
+        let machine = Proposer::new(head_start)
+            .with_interpreter(lua::INTERPRETER)
+            .omitting_checksums(!route.map.level.brings().annexes);
         RunningKey {
             consensus: consensus.clone(),
             claim,
             route,
             key,
-            machine: Proposer::new(head_start).with_interpreter(lua::INTERPRETER),
+            machine,
             is_away: false,
             address,
             reports: VecDeque::new(),

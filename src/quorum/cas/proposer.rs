@@ -140,6 +140,7 @@ pub struct Proposer {
     /// The full replicas to whose version the batch retreats (rule 14). Usually there are none.
     retreat: Nodes,
     interpreter: Interpreter,
+    omits_checksums: bool,
 }
 
 impl Proposer {
@@ -152,6 +153,11 @@ impl Proposer {
     /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Proposer {
         Proposer { interpreter, ..self }
+    }
+
+    /// See [`Draft::omitting_checksums`].
+    pub fn omitting_checksums(self, omits_checksums: bool) -> Proposer {
+        Proposer { omits_checksums, ..self }
     }
 
     /// How long the commands may take that the step for this event runs. Only a step that makes a draft runs any.
@@ -247,7 +253,9 @@ impl Proposer {
     }
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
-        let mut draft = Draft::new(base, plan.moment).with_interpreter(self.interpreter);
+        let mut draft = Draft::new(base, plan.moment)
+            .with_interpreter(self.interpreter)
+            .omitting_checksums(self.omits_checksums);
         let mut first_deferred = self.batch.len();
         let must_fit = self.is_retreating() || !plan.has_room;
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {

@@ -37,7 +37,7 @@ impl Topic {
     pub fn details_of(write: &CasWrite, outcome: Outcome) -> Option<Topic> {
         let has_details = match outcome {
             Outcome::Replied(note) => note.is_digest(),
-            Outcome::Applied { .. } => write.mutation == Mutation::GetAndTouch,
+            Outcome::Applied { sum, .. } => write.mutation == Mutation::GetAndTouch && sum != 0,
             Outcome::Unchanged | Outcome::NotANumber | Outcome::Overflow => false,
         };
         has_details.then(|| Topic::of(&Subject::Details(outcome)))

@@ -55,6 +55,7 @@ pub struct Draft {
     decoded: Decoded,
     receipts: Receipts,
     annex: Annex,
+    omits_checksums: bool,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
@@ -73,6 +74,7 @@ impl Draft {
             decoded: Decoded::default(),
             receipts: receipts.next(now.mono),
             annex: Annex::default(),
+            omits_checksums: false,
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: false,
@@ -86,6 +88,11 @@ impl Draft {
     /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Draft {
         Draft { interpreter, ..self }
+    }
+
+    /// Must be set below level 14. An older node would pass the checksum in the outcome of a get-and-touch to its client, as a sum.
+    pub fn omitting_checksums(self, omits_checksums: bool) -> Draft {
+        Draft { omits_checksums, ..self }
     }
 
     /// Carries out one command. See [`Receipts::find`] for `sent_in`.
@@ -252,7 +259,7 @@ impl Draft {
             }
             (Mutation::GetAndTouch, Some(value)) => {
                 // Two coordinators can give this write the same stamp on different values. Their annexes must not be mixed up.
-                let sum = i64::from_be_bytes(hash::of(value));
+                let sum = if self.omits_checksums { 0 } else { i64::from_be_bytes(hash::of(value)) };
                 let stamp = self.set_typed(self.register.kind, Payload::Value(value.clone()), anew);
                 return Outcome::Applied { stamp, sum };
             }
