@@ -386,6 +386,8 @@ fn full_disks_take_deletes_and_no_puts() {
     until_purged(&mut cluster);
     assert_eq!(records(&cluster), [0, 0, 0]);
     cluster.hosts.iter().for_each(|host| host.storage.set_reserve(0));
+    // The nodes ask each other once a second whether they have room.
+    run(&mut cluster, 1_100);
     does(&mut cluster, Deed::Put, ask(1, &space, 3));
 }
 

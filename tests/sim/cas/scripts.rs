@@ -396,6 +396,8 @@ fn one_full_disk_stops_nothing_and_three_stop_only_new_values() {
         assert_eq!(stage.read(a), Some(20));
         stage.write(b, request(Delete).when(Condition::Value(20)));
         stage.cluster.heal();
+        // The nodes ask each other once a second whether they have room.
+        stage.cluster.run_for(1_100);
         stage.write(c, request(Put(300)).when(Condition::Absent));
     });
 }

@@ -160,7 +160,7 @@ fn a_slow_get() {
 #[test]
 fn a_retreat_from_full_disks() {
     let refused = &[Submit(0), Ask(0, 0), Ask(0, 1), Ask(0, 0), Ask(0, 1), Ask(0, 2)];
-    assert_sound(Setup { prefix: refused, copies: 0, ..FULL_DISKS }, 500);
+    assert_sound(Setup { prefix: refused, copies: 0, ..FULL_DISKS }, 8_000);
 }
 
 #[test]
