@@ -38,6 +38,7 @@ pub struct User {
     pub serving: Serving,
     pub rng: StdRng,
     pub has_ttls: bool,
+    pub has_short_ttls: bool,
     pub has_deletes: bool,
 }
 
@@ -58,11 +59,12 @@ impl User {
     async fn send(&mut self, key: usize, deed: Deed) {
         let ask = self.ask(key);
         self.client.writes_json = self.lane.has_index;
-        if self.has_ttls {
-            // These end in the busy phase, in the rest, in the next round, and never.
-            let ttls =
-                [Some(700), Some(5_000), Some(15_000), Some(HOUR_MS), Some(HOUR_MS), Some(HOUR_MS), None];
-            self.client.ttl_ms = one_of(&mut self.rng, ttls);
+        self.client.ttl_ms = None;
+        if self.has_short_ttls && self.rng.random_bool(0.5) {
+            // These end in the busy phase, in the rest, and after it.
+            self.client.ttl_ms = Some(one_of(&mut self.rng, [700, 5_000, 15_000]));
+        } else if self.has_ttls && self.rng.random_bool(0.75) {
+            self.client.ttl_ms = Some(HOUR_MS);
         }
         self.client.through(self.lane.port, &ask, deed).await;
     }

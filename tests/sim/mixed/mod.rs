@@ -19,7 +19,7 @@ use std::ops::Range;
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
-use self::rounds::Fault;
+use self::rounds::{Fault, Move};
 use self::scenario::Scenario;
 use crate::processes::run_each;
 
@@ -30,17 +30,28 @@ pub const CANARIES: [Canary; 2] = [Canary::OwnClockDecides, Canary::NewCopyTakes
 
 /// Whether a scenario has drawn the features and faults that a canary needs. The search skips the others to save time.
 fn may_show(canary: Canary, scenario: &Scenario) -> bool {
-    scenario.rounds.iter().any(|round| match canary {
-        Canary::OwnClockDecides => {
-            let has_wrong_clock = round.faults.iter().any(Fault::is_of_a_clock);
-            scenario.has_ttls && scenario.setup.zones.len() == 3 && has_wrong_clock && round.has_absence()
+    let nodes = scenario.setup.zones.len();
+    scenario.rounds.iter().any(|round| {
+        let node_with = |is_wanted: fn(&Fault) -> bool| {
+            round.faults.iter().find(|fault| is_wanted(fault)).map(|fault| fault.node % nodes)
+        };
+        let Some(absent) = node_with(Fault::is_absence) else { return false };
+        match canary {
+            Canary::OwnClockDecides => {
+                let is_another_wrong = node_with(Fault::is_of_a_clock).is_some_and(|node| node != absent);
+                scenario.has_ttls && nodes == 3 && is_another_wrong
+            }
+            Canary::NewCopyTakesOldHints => {
+                let is_sloppy = scenario.lanes.iter().any(|lane| lane.space.sloppy);
+                let late = round.change.filter(|change| !change.is_early && change.kind != Move::Join);
+                let leaver = late.map(|change| change.node % nodes);
+                let does_target_leave =
+                    node_with(Fault::is_outage).is_some_and(|node| node != absent && leaver == Some(node));
+                // A new owner that has purged an expired value refuses old hints anyway.
+                is_sloppy && scenario.has_deletes && !scenario.has_short_ttls && does_target_leave
+            }
+            _ => unreachable!("{canary:?} belongs to another workload"),
         }
-        Canary::NewCopyTakesOldHints => {
-            let is_sloppy = scenario.lanes.iter().any(|lane| lane.space.sloppy);
-            let has_late_change = round.change.is_some_and(|change| !change.is_early);
-            is_sloppy && scenario.has_deletes && has_late_change && round.has_absence_during_outage()
-        }
-        _ => unreachable!("{canary:?} belongs to another workload"),
     })
 }
 
@@ -63,7 +74,11 @@ pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
 fn seeds() {
     apart!();
     let Some(seeds) = crate::seeds() else {
-        let seeds = (0..effort(2, 20)).map(|seed| format!("{seed}..{}", seed + 1));
+        // A second round or a change of the owners doubles the time of a seed.
+        let is_short = |one: &Scenario| one.rounds.len() == 1 && !one.has_changes();
+        let short = (0..).filter(|seed| is_short(&scenario::draw(*seed))).take(2);
+        let seeds: Vec<u64> = effort(short.collect(), (0..20).collect());
+        let seeds = seeds.into_iter().map(|seed| format!("{seed}..{}", seed + 1));
         let failed = run_each(TEST, crate::SEEDS, seeds.collect());
         return assert!(
             failed.is_empty(),

@@ -97,12 +97,6 @@ impl Round {
         let short_or_long = |rng: &mut StdRng| if rng.random_bool(0.5) { short(rng) } else { None };
         let away = [Killed, Killed, WithoutPower, CutOff, CutOff, LinkCut];
         let mut troubles = Vec::new();
-        if kinds.outages && rng.random_bool(OFTEN) {
-            troubles.push((one_of(rng, away), short(rng)));
-        }
-        if kinds.absences && rng.random_bool(OFTEN) {
-            troubles.push((one_of(rng, away), None));
-        }
         if kinds.wrong_clocks && rng.random_bool(OFTEN) {
             troubles.push((one_of(rng, [ClockAhead, ClockAhead, ClockBehind]), None));
         }
@@ -115,13 +109,21 @@ impl Round {
             troubles.push((LostDisk, one_of(rng, [Some(50), Some(1_500), None])));
         }
         troubles.shuffle(rng);
+        // The absence begins during the outage. So the absent node takes along what it keeps for the other one.
+        let place = rng.random_range(0..=troubles.len());
+        if kinds.absences && rng.random_bool(OFTEN) {
+            troubles.insert(place, (one_of(rng, away), None));
+        }
+        if kinds.outages && rng.random_bool(OFTEN) {
+            troubles.insert(place, (one_of(rng, away), short(rng)));
+        }
         // Each fault begins soon after the one before, and mostly on another node. So short faults overlap too.
         let mut node = any_node(rng);
         let mut begins_ms: u64 = 0;
         let mut faults = Vec::new();
         for (trouble, lasts_ms) in troubles {
             node += one_of(rng, [0, 1, 1, 1, 1, 2, 2]);
-            begins_ms += rng.random_range(100..=700_u64);
+            begins_ms += rng.random_range(200..=650_u64);
             faults.push(Fault { trouble, node, begins_ms, lasts_ms });
         }
         if kinds.restarts {
@@ -139,8 +141,8 @@ impl Round {
         }
         let change = (kinds.changes && rng.random_bool(OFTEN)).then(|| Change {
             kind: one_of(rng, [Move::Join, Move::Replace, Move::Replace, Move::Leave]),
-            node: troubled_node(rng, &faults, |fault| fault.lasts_ms.is_some()),
-            is_early: rng.random_bool(0.35),
+            node: troubled_node(rng, &faults, Fault::is_outage),
+            is_early: rng.random_bool(0.3),
             switches_off: rng.random_bool(0.5),
         });
         Round { faults, change, rest_ms }
@@ -158,26 +160,12 @@ impl Round {
             _ => rng.random_range(0..BUSY_MS * 3 / 4),
         }
     }
-
-    /// Whether some node is out of reach until the round ends.
-    pub fn has_absence(&self) -> bool {
-        self.faults.iter().any(|fault| fault.is_of_reach() && fault.lasts_ms.is_none())
-    }
-
-    /// Whether an absence begins while a node is out of reach for a short time.
-    pub fn has_absence_during_outage(&self) -> bool {
-        let of_reach = || self.faults.iter().filter(|fault| fault.is_of_reach());
-        let is_outage_at = |ms| {
-            of_reach().any(|one| (one.begins_ms..one.begins_ms + one.lasts_ms.unwrap_or(0)).contains(&ms))
-        };
-        of_reach().any(|fault| fault.lasts_ms.is_none() && is_outage_at(fault.begins_ms))
-    }
 }
 
 /// Mostly a node that has one of these faults, because operators restart and replace the machines that give trouble.
 fn troubled_node(rng: &mut StdRng, faults: &[Fault], is_wanted: fn(&Fault) -> bool) -> usize {
     match faults.iter().find(|fault| is_wanted(fault)) {
-        Some(fault) if rng.random_bool(0.6) => fault.node,
+        Some(fault) if rng.random_bool(0.65) => fault.node,
         _ => any_node(rng),
     }
 }
@@ -185,6 +173,14 @@ fn troubled_node(rng: &mut StdRng, faults: &[Fault], is_wanted: fn(&Fault) -> bo
 impl Fault {
     fn is_of_reach(&self) -> bool {
         matches!(self.trouble, Trouble::Killed | Trouble::WithoutPower | Trouble::CutOff | Trouble::LinkCut)
+    }
+
+    pub fn is_outage(&self) -> bool {
+        self.is_of_reach() && self.lasts_ms.is_some()
+    }
+
+    pub fn is_absence(&self) -> bool {
+        self.is_of_reach() && self.lasts_ms.is_none()
     }
 
     pub fn is_of_a_clock(&self) -> bool {

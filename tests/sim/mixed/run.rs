@@ -33,8 +33,8 @@ use crate::transactions::{self, client::History};
 
 /// The time between two looks of the operator and of the load balancer, in milliseconds.
 const LOOK_MS: u64 = 100;
-/// How long a round waits for a change of the owners, which takes about six seconds. One that needs an absent node goes on in the next round.
-const CHANGE_MS: u64 = 7_500;
+/// How long a round waits for a change of the owners, which takes six to nine seconds. One that needs an absent node goes on in the next round.
+const CHANGE_MS: u64 = 11_000;
 /// How long the reads at the end of a round have, and how many keys of each lane get one of their own.
 const READING_MS: u64 = 800;
 const READ_KEYS: usize = 8;
@@ -157,6 +157,7 @@ impl Run<'_> {
             serving: self.serving.clone(),
             rng: StdRng::seed_from_u64(self.rng.random()),
             has_ttls: self.scenario.has_ttls,
+            has_short_ttls: self.scenario.has_short_ttls,
             has_deletes: self.scenario.has_deletes,
         }
     }

@@ -34,6 +34,8 @@ pub struct Scenario {
     pub setup: Setup,
     pub lanes: Vec<Lane>,
     pub has_ttls: bool,
+    /// Whether some TTLs end within the scenario. Then the nodes purge all the time.
+    pub has_short_ttls: bool,
     pub has_deletes: bool,
     pub has_transactions: bool,
     pub swarm: Mix,
@@ -49,7 +51,7 @@ impl Scenario {
         self.has(Fault::is_of_a_clock)
     }
 
-    fn has_changes(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         self.rounds.iter().any(|round| round.change.is_some())
     }
 
@@ -70,6 +72,7 @@ impl fmt::Display for Scenario {
         }
         let features = [
             (self.has_ttls, "TTLs"),
+            (self.has_short_ttls, "short TTLs"),
             (self.has_deletes, "deletes"),
             (self.has_transactions, "transactions"),
             (self.swarm != Mix::default(), "faults of the swarm"),
@@ -121,7 +124,7 @@ fn swarm_faults(rng: &mut StdRng) -> Mix {
 
 pub fn draw(seed: u64) -> Scenario {
     let rng = &mut StdRng::seed_from_u64(mix(seed, 83, 0));
-    let often = one_of(rng, [0.5, 0.75, 0.9]);
+    let often = one_of(rng, [0.6, 0.8, 0.95]);
     let nodes = one_of(rng, [3, 3, 3, 4, 4]);
     let lanes = lanes(rng, nodes, often);
     let has_transactions = rng.random_bool(0.35);
@@ -154,9 +157,19 @@ pub fn draw(seed: u64) -> Scenario {
         serves_dynamodb: lanes.iter().any(|lane| lane.port == Port::Dynamodb),
         ..Setup::plain(seed, &offsets, weather)
     };
-    let has_ttls = rng.random_bool(often);
+    let has_ttls = rng.random_bool(0.75);
+    let has_short_ttls = has_ttls && rng.random_bool(0.5);
     let has_deletes = rng.random_bool(0.9);
-    Scenario { setup, lanes, has_ttls, has_deletes, has_transactions, swarm: kinds.swarm, rounds }
+    Scenario {
+        setup,
+        lanes,
+        has_ttls,
+        has_short_ttls,
+        has_deletes,
+        has_transactions,
+        swarm: kinds.swarm,
+        rounds,
+    }
 }
 
 /// A pair that no seed draws would never be tested.
