@@ -65,6 +65,11 @@
 //! `lww` keyspace the second attempt is a write of its own. If the nodes' clocks differ, it may win over
 //! another client's write that came after it.
 //!
+//! A large request or answer waits half a second for a node that hangs. Batches, and scans and queries without a partition key, can wait
+//! 0.9 seconds.
+//!
+//! Dropping a Tokio runtime waits for the lookups of names that are in progress, and its `shutdown_background` does not.
+//!
 //! ## What a request id costs
 //!
 //! The first attempt of a write costs little more than a write without an id. For a later attempt, or a first one that

@@ -3,6 +3,9 @@
 //! Requests are repeated here and not by `object_store`, which takes some passing answers for final. Each can be repeated, because
 //! files never change. The kind `ResourceBusy` of an error says that a later attempt may succeed, `NotFound` that a file is missing,
 //! and `StorageFull` that the server has no room.
+//!
+//! A request is repeated for a minute, or for only 15 seconds if the server has not answered at all since the command began. An incomplete
+//! listing is an error.
 
 mod transport;
 

@@ -8,6 +8,8 @@
 //! 2. If renewals fail, or the holder is killed, the guard kills them before the time to live is over.
 //! 3. If the guard is killed, the holder kills them. If both are killed at once, only the command dies.
 //! 4. While the holder is stopped, the guard keeps them stopped.
+//!
+//! Daemons that the command leaves behind get SIGTERM after a second. If a signal was forwarded, all remaining descendants get it.
 
 mod guard;
 mod process_tree;

@@ -10,6 +10,10 @@
 //! 2. If a bad row stops the reader, the last checkpoint is the start of that row.
 //! 3. Memory is bounded: a batch is closed at a number of rows or bytes, and only a few batches wait.
 //! 4. A bad row is skipped only if it is sure where the next one begins.
+//!
+//! Field names are not case-sensitive. A key that is a JSON number is used exactly as it is written, and with `--key-field` a MongoDB id such
+//! as `{"$oid": "5f"}` becomes the key `5f`. An `expires_at_ms` that seems to be in seconds makes a row bad. With `--dynamodb`, an expiry
+//! time that is more than five years in the past is ignored, as in DynamoDB.
 
 mod console;
 mod dynamodb;

@@ -6,6 +6,9 @@
 //!
 //! This file does not know the verbs. It gets their definitions for completion, and a function that runs one command
 //! line.
+//!
+//! Caveats: `serve` can't run here. `put`, `transact` and `load` can't read from stdin, and in a script neither can the command of `lock`.
+//! To complete a key, only the first 1 000 records are searched.
 
 use std::ffi::OsString;
 use std::io::{ErrorKind, IsTerminal as _};

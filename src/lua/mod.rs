@@ -13,6 +13,9 @@
 //! 5. Lua does not verify bytecode, so only text is compiled, and a script can't compile anything itself.
 //!
 //! The time limit depends on the machine. A script must therefore run once, and only its effect may go to other nodes.
+//!
+//! Caveats: `unpack` returns up to 7 900 values, and a function of `bit`, `cjson`, `cmsgpack` or `struct` takes and returns up to 7 000. As in
+//! Redis, `cmsgpack.pack` writes tables below 16 levels as nil. The text of an error in a library function may lack its line number.
 
 mod arguments;
 mod bit;

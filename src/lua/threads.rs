@@ -1,4 +1,7 @@
 //! Keeps scripts, long transactions and work on large collections away from the threads that serve requests.
+//!
+//! The pool for scripts has half as many threads as the node has cores, but at least two, and one connection runs at most eight scripts at a
+//! time. Commands on collections of over 32 KiB wait for each other, while other commands pass.
 
 use std::num::NonZero;
 use std::sync::LazyLock;

@@ -7,6 +7,9 @@
 //!
 //! This room opens no connection and no file, and prints nothing. The two clusters ([`end`]), the clock and the place for notes come in
 //! as arguments, so a simulation can run it, if it also controls tokio's time, in which all waits are. `src/cli/site` has those of the command line.
+//!
+//! The mirror leaves a node of the other site only after 10 seconds of silence, because a full link can stall for a while. Nodes whose newest
+//! level is 10 give each message only one minute to arrive.
 
 pub mod clocks;
 pub mod compare;

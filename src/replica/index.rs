@@ -5,6 +5,9 @@
 //!
 //! Invariant: a readable record that the build has passed has all its entries. A damaged one can leave entries behind, which
 //! only cost a get.
+//!
+//! An entry whose record has expired usually costs a query no get, but a local read on each replica until it is purged. A page ends after
+//! about a thousand such reads.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};

@@ -2,6 +2,9 @@
 //!
 //! Today's console has types only inside lists and maps, so other cells stay strings. The console of earlier years gave each column
 //! a type, as in `price (N)`.
+//!
+//! The console quotes a string twice if it has a comma, a quote, a line break, or a space at either end, and both layers are removed. The
+//! strings `[]` and `{}` become an empty list and an empty map. Of the harm that a spreadsheet does, only keys such as `1.23457E+11` are noticed.
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;

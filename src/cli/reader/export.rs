@@ -2,6 +2,8 @@
 //!
 //! The files are joined to one stream, in the order of the manifest. gzip's checksums notice a damaged file, and the reader compares
 //! the count of items.
+//!
+//! Caveat: the MD5 sums of the manifest are not checked.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};

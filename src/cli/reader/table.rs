@@ -2,6 +2,9 @@
 //!
 //! `csv_core` accepts any bytes, so a quote that is never closed would silently join rows. Therefore each quoted cell is
 //! compared with the text that it came from.
+//!
+//! The separator may be `,`, `;`, a tab, `|`, `:`, `^`, `~`, or the byte `01` or `1f`. Without `--key-field`, it may also be a space. Quoting
+//! follows RFC 4180. Spaces around a cell are part of it, unless a space follows every separator in the header.
 
 use std::io;
 

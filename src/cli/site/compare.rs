@@ -1,4 +1,8 @@
 //! `site compare`: runs `src/mirror/compare.rs` for each keyspace that a mirror of the site would serve, and prints the results.
+//!
+//! Each line has the keyspace, the key and any sort key, separated by tabs. The first column is left out with `--keyspace`, and if only
+//! `default` is linked. If a keyspace can't be compared, the command goes on with the others, and ends with that error and its exit code.
+//! With JSON output it then prints only the error.
 
 use std::cell::RefCell;
 use std::time::Duration;

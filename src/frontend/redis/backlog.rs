@@ -7,6 +7,9 @@
 //! 1. Bytes leave in the order of their arrival, and before any that are still in the socket.
 //! 2. Admission counts them as arriving. When it has no more room and nothing else moves for [`STUCK_AFTER`], the connection is told,
 //!    and refuses the rest of the pipeline.
+//!
+//! The last refusal is sent a second after the others, and all commands that arrive until then are refused too. On a slow network, the end of
+//! the pipeline can arrive later than that, and is then run.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -16,6 +16,10 @@
 //!
 //! Caveat: the Redis protocol has no request ids. A node repeats a command safely within the cluster, but a client that sends it
 //! again after a closed connection may apply it twice. So errors never close the connection.
+//!
+//! In metrics, `top` and the audit log, a command that only reads counts as a get, unless it is atomic on several keys. Consecutive writes
+//! of one kind to one key in a pipeline may count as a single request. A transaction counts as refused each time that a conflict makes it run
+//! again. A loose `RENAME` gives the new key an expiry time that is later by the time that the copy took.
 
 pub mod about;
 pub mod atomic;

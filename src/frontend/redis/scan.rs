@@ -2,6 +2,8 @@
 //!
 //! A cursor is a *position* in the order of storage: the partition in 16 bits, then the slot in 16 (`src/storage/schema.rs`). So any
 //! node can continue it, and JavaScript does not round it. A reply has all keys of a position or none, so no key comes twice.
+//!
+//! In a database of over 100 000 keys, a node runs four `KEYS` or `DBSIZE` at a time, and refuses further ones.
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;

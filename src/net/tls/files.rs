@@ -7,6 +7,9 @@
 //!    with the first of two keys.
 //! 2. A content that can't be used leaves the one before in use. It does not hold up the other files.
 //! 3. A certificate that `chain.rs` objects to is judged again and again, because time can end the objection.
+//!
+//! A new certificate that fails a check is accepted if the current one fails in the same way. A node does not know which CA its clients trust,
+//! so a shorter chain is its only sign of a missing intermediate certificate.
 
 use std::path::PathBuf;
 use std::sync::Arc;

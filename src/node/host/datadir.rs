@@ -20,6 +20,10 @@
 //! 4. A release that can't read the directory refuses it, and changes nothing in it ([`LevelMark`]).
 //!
 //! This file does not open the storage, and it does not decide when a new incarnation is needed.
+//!
+//! In `storage`, `db` has the files of the engine, `log` has two to four files of the commit log, of up to 32 MiB each, and `stamps` is the
+//! stamp cache of the last clean stop, which may be deleted. A start restores a damaged `identity.toml` from its copy, and fails if both are
+//! damaged.
 
 pub mod aside;
 mod error;

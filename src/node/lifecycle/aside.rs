@@ -4,6 +4,10 @@
 //! rename its directory looks like one whose storage was deleted: it gets a new disk id, and is refilled.
 //!
 //! Caveat: while a start waits for the other nodes, all ports are closed.
+//!
+//! An incomplete copy of a directory can count as damaged too: a commit log that ends in the middle of a record and lacks its file `synced`
+//! is not trusted. Only the newest `storage.damaged` is kept. Its files are deleted at once if the free space is less than 1.25 times their
+//! size plus 256 MiB, and later if the disk fills up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! Such damage is a lost range of keys that are no records (`src/node/lifecycle/local_loss.rs`), or a lost large value of the node's own
 //! state. A node that could not start again, because it has lost its own state and may not set its storage aside,
 //! goes on serving what it can.
+//!
+//! The restart keeps the process id, but reads the configuration file again. Afterwards, anti-entropy delivers what lost hints held, the Merkle
+//! trees are rebuilt, and the other replicas are asked about lost request ids.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! Both jobs give way to clients. The scrub reads a limited number of bytes per second, and fewer while
 //! clients are served. Only a few records are healed at a time. If a replica of a damaged record is away, the
 //! record is tried again later.
+//!
+//! Requests find little damage. If a replica coordinates a scan or an `lww` get, usually only that replica tests the checksums of its
+//! records. The others confirm that they have the same versions, often from their stamp caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -16,6 +16,17 @@
 //! Caveats:
 //! - A debt that is cancelled or never used is dropped where it is. If it is the last one on some files, writes wait while these are deleted.
 //! - The first releases did not keep invariant 4. A record of theirs from a clock that is still ahead may lie above its ceiling.
+//!
+//! A node writes blindly only if all of this holds. The metric `quoral_repair_blind_writes_total` counts such writes.
+//! - The engine is `lsm`, and its files have at least eight times the size of `storage.cache_bytes`.
+//! - The disk has 9 GiB free, or 1 GiB more than the size of these files. Files that a compaction has replaced stay until the debts are paid.
+//! - The write comes from a client, and its keyspace has no index. Hints, repairs and restores read first.
+//! - The write is strict and the cluster has level 11, or this node coordinates the write.
+//! - No damage is known near the key, and that part of the Merkle tree is not being rebuilt after a crash.
+//! - The background thread keeps up. The debts may take 24 MiB of memory, and each tree may have 1 024 of them.
+//!
+//! Until the debts are paid, counts such as `quoral_repair_tree_items` include the overwritten records. A node that stops pays debts for
+//! a few seconds, and its next start rebuilds the regions of the others.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,6 +13,9 @@
 //! 3. The tree counts a record of the table exactly if no other write hides it.
 //!
 //! Caveat: the stamp cache does not hear of these records, so the first overwrite of each needs its head.
+//!
+//! This way suits values of about 250 bytes to 16 KiB. While the nodes serve no clients, the tables are up to four times as large. All records
+//! go through the commit log while the disk is slow or damaged, has less than 1 GiB free, or is busy with a step of a compaction.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

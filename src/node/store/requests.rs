@@ -1,5 +1,12 @@
 //! What the writer does to remember the outcomes of requests (`src/replica/request_memory.rs`), and how the rest of the
 //! node finds them.
+//!
+//! A node gives a write without a request id one of its own in two cases, but only while half of the room for ids is free:
+//! - A strict `lww` write needs an id to be stored in one round trip. Without one, it takes a second round trip.
+//! - A sloppy write that is forwarded needs an id to move on to another node. Without one, it waits for its home replica.
+//!
+//! `quoral load` sends its rows to an `lww` keyspace without ids. So it leaves half of the room to other clients, and slows down when it
+//! has filled its own half.
 
 use parking_lot::RwLockReadGuard;
 

@@ -2,6 +2,8 @@
 //!
 //! The records are not read by the commit thread, so no write waits for these reads. A write may wait a moment while the stamps
 //! of one step are added to the cache.
+//!
+//! The warm-up stops when it has read eight times `storage.stamp_cache_bytes` of records.
 
 use std::time::Duration;
 

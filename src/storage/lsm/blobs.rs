@@ -9,6 +9,8 @@
 //!
 //! A table is rewritten when half of it is dead, because more overwrites usually follow. An eighth is enough if its keys are gone: after
 //! a join no more may ever die.
+//!
+//! A value of 16 KiB or more is a blob. While new blobs keep arriving, a table is rewritten only when three quarters of it are dead.
 
 use std::ops::Bound;
 

@@ -1,4 +1,7 @@
 //! Gives the files of tables their companions (`format/companion.rs`), a few with each step of the compaction.
+//!
+//! Companions are written from level 11 on, while at least 1 GiB of the disk is free. Their names end with `.heads`. They have the heads of `lww`
+//! records of 256 bytes to 16 KiB that a compaction has rewritten. A damaged companion is deleted, and written again after the next start.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};

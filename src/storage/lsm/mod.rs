@@ -31,6 +31,9 @@
 //!   database can't be opened.
 //! - It has no call that checks all its files.
 //! - After a full disk it merges no tables until it is opened again.
+//!
+//! Bloom filters may take up to a third of `storage.cache_bytes` for themselves, where no other data pushes them out. A larger cache saves
+//! CPU time even when all files fit into the page cache. Tables of an older format are converted as compaction rewrites them.
 
 mod blobs;
 mod bulk;

@@ -2,6 +2,10 @@
 //!
 //! The threads live for one flush or one step of a merge, which takes far longer than their start. On Linux they inherit the
 //! priority of the caller, so those of a background job give way to clients too.
+//!
+//! A flush is divided if it has 8 MiB or more, and a merge if it has fallen behind the writes. Each uses up to eight threads, but no more than
+//! `runtime.threads`. Several threads need more temporary space, so they are used only while more than 1 GiB stays free. A merge that keeps
+//! up uses one thread, and rests between its steps. Reads never wait for a merge, and writes only when it is far behind.
 
 use std::io;
 use std::panic::resume_unwind;
