@@ -33,7 +33,8 @@ impl ClusterMap {
         }
         self.level.require(Feature::Transactions)?;
         let change = self.plans.change.clone().unwrap_or_default();
-        let settled = self.layout.members.len().saturating_sub(change.added.len() + change.leaving.len());
+        // The ledger must fit the members before the change, and those after it.
+        let settled = self.layout.members.len().saturating_sub(change.added.len().max(change.leaving.len()));
         let mut next = self.with_keyspace(NewKeyspace {
             name: LEDGER.into(),
             conflicts: Conflicts::Cas,
@@ -124,6 +125,18 @@ mod tests {
         let map = with_ledger(samples::map(3));
         assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
         assert_eq!(map.with_ledger(), Ok(None));
+    }
+
+    #[test]
+    fn a_ledger_that_is_created_while_one_of_three_nodes_is_replaced_has_three_replicas() {
+        let mut map = ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(3) };
+        let newcomer = samples::map(4).layout.members[3].clone();
+        let replace = StagedChange::Replace { old: map.layout.members[0].id, new: newcomer.id };
+        map.plans.staged = vec![StagedChange::Add(newcomer), replace];
+        let copying = map.edited(&ClusterEdit::Commit(1), None).expect("allowed").expect("a change begins");
+        let map = with_ledger(copying);
+        assert_eq!(map.keyspace(LEDGER).map(|ledger| ledger.n), Some(3));
+        assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
     }
 
     #[test]

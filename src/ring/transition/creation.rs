@@ -32,7 +32,7 @@ impl ClusterMap {
             table.keyspaces.insert(keyspace.id, version);
             return Ok(());
         }
-        let (ready, wanted) = self.next_owners();
+        let (ready, wanted) = self.next_owners(keyspace.n);
         let next = place(None, &wanted, self.partitions, keyspace.n)?;
         let table = if ready == wanted {
             let first = |owners: Vec<u16>| Assignment::new(owners, version);
@@ -51,8 +51,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// The members that can own a new keyspace now, and those that should own it when the present change is over.
-    fn next_owners(&self) -> (Vec<Wanted>, Vec<Wanted>) {
+    /// The members that can own a new keyspace with `n` replicas now, and those that should own it when the present change is over.
+    fn next_owners(&self, n: u8) -> (Vec<Wanted>, Vec<Wanted>) {
         let change = self.plans.change.clone().unwrap_or_default();
         let joins = |node: &Wanted| change.added.contains(&node.id);
         // After an abort, the nodes that were to join don't, and those that were to leave stay.
@@ -61,7 +61,11 @@ impl ClusterMap {
             false => !change.leaving.contains_key(&node.id),
         };
         let wanted: Vec<Wanted> = self.layout.wanted().into_iter().filter(stays).collect();
-        let ready = wanted.iter().filter(|node| !joins(node)).cloned().collect();
+        let mut ready: Vec<Wanted> = wanted.iter().filter(|node| !joins(node)).cloned().collect();
+        if ready.len() < usize::from(n) {
+            // A node of a small cluster is being replaced. It owns the new keyspace too, until its heir has copied it.
+            ready = self.layout.wanted().into_iter().filter(|node| !joins(node)).collect();
+        }
         (ready, wanted)
     }
 
