@@ -51,13 +51,15 @@ impl User {
         *self.serving.borrow().choose(&mut self.rng).expect("it is never empty")
     }
 
-    fn ask(&mut self, key: usize) -> Ask {
+    fn ask(&mut self, key: usize, deed: Deed) -> Ask {
         let space = self.lane.space.clone();
-        Ask { node: self.node(), space, key: key.to_string(), timeout_ms: TIMEOUT_MS, level: None }
+        // A fallback stands in as soon as one replica is away.
+        let level = (space.sloppy && deed != Deed::Get).then_some(space.n);
+        Ask { node: self.node(), space, key: key.to_string(), timeout_ms: TIMEOUT_MS, level }
     }
 
     async fn send(&mut self, key: usize, deed: Deed) {
-        let ask = self.ask(key);
+        let ask = self.ask(key, deed);
         self.client.writes_json = self.lane.has_index;
         self.client.ttl_ms = None;
         if self.has_short_ttls && self.rng.random_bool(0.5) {
@@ -104,7 +106,7 @@ impl User {
 
     /// Reads all keys below `keys` at once, by a scan, and by a query if the lane has an index.
     pub async fn read_all(mut self, keys: usize, queries: Queries) {
-        let ask = self.ask(0);
+        let ask = self.ask(0, Deed::Get);
         if self.lane.port == Port::Grpc {
             self.client.scan(&ask, &Vec::from_iter((0..keys).map(|key| key.to_string()))).await;
         }
@@ -132,7 +134,7 @@ impl User {
     pub async fn use_in_calm(mut self, key: usize) {
         self.client.writes_json = self.lane.has_index;
         for deed in [Deed::Get, Deed::Put, Deed::Get] {
-            let ask = Ask { timeout_ms: CALM_TIMEOUT_MS, ..self.ask(key) };
+            let ask = Ask { timeout_ms: CALM_TIMEOUT_MS, ..self.ask(key, deed) };
             self.client.through(self.lane.port, &ask, deed).await;
         }
     }

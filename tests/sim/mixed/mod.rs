@@ -19,7 +19,7 @@ use std::ops::Range;
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
-use self::rounds::{Fault, Move};
+use self::rounds::{Fault, Move, Trouble};
 use self::scenario::Scenario;
 use crate::processes::run_each;
 
@@ -47,6 +47,12 @@ fn may_show(canary: Canary, scenario: &Scenario) -> bool {
                 let leaver = late.map(|change| change.node % nodes);
                 let does_target_leave =
                     node_with(Fault::is_outage).is_some_and(|node| node != absent && leaver == Some(node));
+                let is_in_the_way = |fault: &Fault| {
+                    matches!(fault.trouble, Trouble::LinkCut | Trouble::FullDisk | Trouble::LostDisk)
+                };
+                if round.faults.iter().any(is_in_the_way) {
+                    return false;
+                }
                 // A new owner that has purged an expired value refuses old hints anyway.
                 is_sloppy && scenario.has_deletes && !scenario.has_short_ttls && does_target_leave
             }

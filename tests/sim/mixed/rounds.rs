@@ -15,6 +15,8 @@ use crate::nemesis::{Deed, HostFault, NetFault};
 pub const BUSY_MS: u64 = 3_000;
 /// How wrong a wrong clock is. This is more than the longest TTL.
 const WRONG_BY_MS: u64 = 2 * 3_600_000;
+/// A restart is shorter than this, and an outage longer.
+const RESTART_MS: u64 = 300;
 /// The probability that a round has a kind of fault that its seed has switched on.
 const OFTEN: f64 = 0.85;
 
@@ -90,7 +92,7 @@ fn any_node(rng: &mut StdRng) -> usize {
 }
 
 impl Round {
-    pub fn draw(rng: &mut StdRng, kinds: Kinds, loses_disk: bool) -> Round {
+    pub fn draw(rng: &mut StdRng, nodes: usize, kinds: Kinds, loses_disk: bool) -> Round {
         use Trouble::{ClockAhead, ClockBehind, CutOff, FullDisk, Killed, LinkCut, LostDisk, WithoutPower};
         let rest_ms = one_of(rng, [6_500, 8_000, 9_500]);
         let short = |rng: &mut StdRng| Some(rng.random_range(700..=1_800));
@@ -129,13 +131,17 @@ impl Round {
         if kinds.restarts {
             for _ in 0..rng.random_range(1..=2) {
                 let node = troubled_node(rng, &faults, Fault::is_of_a_clock);
+                // A start would end the absence.
+                if faults.iter().any(|fault| fault.is_absence() && fault.node % nodes == node % nodes) {
+                    continue;
+                }
                 let latest_ms = one_of(rng, [BUSY_MS, BUSY_MS + rest_ms - 2_000]);
                 let begins_ms = rng.random_range(0..latest_ms);
                 faults.push(Fault {
                     trouble: Killed,
                     node,
                     begins_ms,
-                    lasts_ms: Some(rng.random_range(20..300)),
+                    lasts_ms: Some(rng.random_range(20..RESTART_MS)),
                 });
             }
         }
@@ -176,7 +182,7 @@ impl Fault {
     }
 
     pub fn is_outage(&self) -> bool {
-        self.is_of_reach() && self.lasts_ms.is_some()
+        self.is_of_reach() && self.lasts_ms.is_some_and(|lasts_ms| lasts_ms >= RESTART_MS)
     }
 
     pub fn is_absence(&self) -> bool {

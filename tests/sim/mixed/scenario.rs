@@ -58,7 +58,7 @@ impl Scenario {
     /// Whether each acknowledged sloppy write is on a home replica that keeps its data and its place. Any other one may be lost.
     pub fn keeps_sloppy_writes(&self, space: &Space) -> bool {
         let fallbacks = self.setup.zones.len() - usize::from(space.n);
-        fallbacks < usize::from(space.w)
+        fallbacks < usize::from(space.n)
             && !self.has(|fault| fault.trouble == Trouble::LostDisk)
             && !self.has_changes()
     }
@@ -90,7 +90,9 @@ fn strict(name: &str, conflicts: Conflicts) -> Space {
 
 fn lanes(rng: &mut StdRng, nodes: usize, often: f64) -> Vec<Lane> {
     // A key needs a node that is not its replica, or it has no fallback.
-    let (n, w) = if nodes == 3 { (2, 2) } else { one_of(rng, [(2, 2), (3, 3), (3, 3), (3, 2)]) };
+    let n: u8 = if nodes == 3 { 2 } else { one_of(rng, [2, 3, 3]) };
+    // Writes ask for all `n` themselves. If the keyspace did, no change of the owners could end while a node is absent.
+    let w = n - 1;
     let sloppy =
         Space { n, w, sloppy: true, ..strict("sloppy", one_of(rng, [Conflicts::Lww, Conflicts::Siblings])) };
     let all = [
@@ -139,7 +141,8 @@ pub fn draw(seed: u64) -> Scenario {
     };
     let count = one_of(rng, [1, 1, 1, 2]);
     let loses_disk_in = rng.random_bool(0.25).then(|| rng.random_range(0..count));
-    let rounds = (0..count).map(|round| Round::draw(rng, kinds, loses_disk_in == Some(round))).collect();
+    let rounds =
+        (0..count).map(|round| Round::draw(rng, nodes, kinds, loses_disk_in == Some(round))).collect();
     // The port of DynamoDB creates its table itself.
     let keyspaces = lanes.iter().filter(|lane| lane.port != Port::Dynamodb).map(|lane| lane.space.clone());
     let mut spaces: Vec<_> = [Arc::new(default_space(nodes))].into_iter().chain(keyspaces).collect();
