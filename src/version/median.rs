@@ -6,7 +6,8 @@
 //! 1. **A time is *agreed* if it is the median of at least three clocks, or if two clocks show it.** With one wrong clock, it
 //!    is then near a right one. A node believes its own clock only within half of the allowed skew from the agreed time.
 //! 2. **A node carries the last agreed time forward by its monotonic clock.** Otherwise an outvoted clock would count again as
-//!    soon as the third node stops. A node that has such a time *knows the time*.
+//!    soon as the third node stops. A node that has such a time *knows the time*. That time also breaks the tie among an even number
+//!    of clocks.
 //! 3. **A node that does not know the time takes it from a node that does.** Otherwise a restart would undo rule 2.
 //! 4. **If two times disagree and nothing decides between them, the time is *in doubt*.** The node then gives both as a range. So
 //!    it is with two nodes that both know the time or both don't, and with a node that hears nobody and whose wall clock has
@@ -28,12 +29,12 @@
 //!
 //! Invariants:
 //! 1. A node reports only its own belief, and never the range. Two nodes would otherwise widen each other's ranges without end.
-//! 2. A peer that has been silent for two windows is not counted.
+//! 2. A peer is not counted after its link has broken, or when it has been silent for two windows. Otherwise the wrong clock of a
+//!    stopped node could form a majority with one that goes wrong later.
 //! 3. The difference between the monotonic clocks is kept during a silence. A live link is only silent when
 //!    this process was suspended, and the messages that it reads first afterwards are old.
 //! 4. A new process has a new monotonic clock. The code that notices a new connection must call
-//!    [`Median::renew`]. Then the next message replaces what was known. Until that message comes, the wall
-//!    clock of the old process still counts, so that this node always knows as much as before.
+//!    [`Median::renew`]. Then the next message replaces what was known.
 //!
 //! Caveat: monotonic clocks are trusted, but they stand still while a machine is suspended. If its wall clock stands still too,
 //! the node knows a time that is behind, until it hears two other clocks.
@@ -84,6 +85,8 @@ struct Heard {
     known_offset: Option<i64>,
     /// Whether the peer's process may have been replaced by a new one.
     may_be_replaced: bool,
+    /// Whether the link to the peer has broken since its last message.
+    is_lost: bool,
 }
 
 impl Heard {
@@ -163,6 +166,7 @@ impl Median {
             wall_offset: ms(clocks.wall.0).saturating_sub(up),
             known_offset: clocks.knows_time.then(|| ms(clocks.believed.0).saturating_sub(up)),
             may_be_replaced: false,
+            is_lost: false,
         };
         self.heard.insert(from, heard);
     }
@@ -187,12 +191,22 @@ impl Median {
         }
     }
 
+    /// Must be called when the link to a peer breaks.
+    pub fn lose(&mut self, from: NodeId) {
+        if let Some(heard) = self.heard.get_mut(&from) {
+            heard.is_lost = true;
+        }
+    }
+
     /// The time that is agreed at this moment (rules 1, 3 and 6). `peers` are those that count.
     fn agreed(&self, peers: &[&Heard], own: i64, up: i64) -> Option<i64> {
         match peers {
             [_, _, ..] => {
                 let mut clocks: SmallVec<[i64; 9]> = peers.iter().map(|peer| peer.wall(up)).collect();
                 clocks.push(own);
+                if clocks.len().is_multiple_of(2) {
+                    clocks.extend(self.agreed_offset.map(|offset| up.saturating_add(offset)));
+                }
                 clocks.sort_unstable();
                 Some(clocks[(clocks.len() - 1) / 2])
             }
@@ -215,7 +229,7 @@ impl Median {
         let window = at.0 / WINDOW_US;
         // Each request reads the clock several times. In a small cluster this list needs no allocation.
         let peers: SmallVec<[&Heard; 8]> =
-            self.heard.values().filter(|heard| heard.window + 1 >= window).collect();
+            self.heard.values().filter(|heard| !heard.is_lost && heard.window + 1 >= window).collect();
         let limit = self.skew / 2;
         let own_near = |time: i64| own.clamp(time.saturating_sub(limit), time.saturating_add(limit));
         if let Some(agreed) = self.agreed(&peers, own, up) {

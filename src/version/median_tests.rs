@@ -148,6 +148,22 @@ fn a_corrected_clock_counts_as_correct_with_the_next_message() {
 }
 
 #[test]
+fn the_wrong_clock_of_a_stopped_node_forms_no_majority_with_the_next_wrong_one() {
+    let mut median = heard(&[(2, wall(7_300)), (3, wall(100))], at(7));
+    assert_eq!(median.read(wall(100), at(7)), WallRange::exact(wall(100)));
+    median.lose(NodeId(2));
+    assert_eq!(median.read(wall(7_301), at(8)), WallRange::exact(WallMs(wall(101).0 + LIMIT)));
+}
+
+#[test]
+fn the_agreed_time_breaks_a_tie_of_four_clocks() {
+    let mut median = heard(&[(2, wall(0)), (3, wall(7_200)), (4, wall(7_200))], at(7));
+    assert_eq!(median.read(wall(7_200), at(7)), WallRange::exact(wall(7_200)));
+    median.heard(NodeId(3), clocks(wall(1), at(8)), at(8));
+    assert_eq!(median.read(wall(7_201), at(8)), WallRange::exact(wall(7_201)));
+}
+
+#[test]
 fn the_monotonic_clock_of_a_new_process_replaces_the_old_one() {
     let mut median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
     for node in [2, 3] {

@@ -69,6 +69,11 @@ impl ClusterClock {
         self.others.lock().renew(from);
     }
 
+    /// Notes that the link to another node has broken. Its clock counts again with its next message.
+    pub fn lose(&self, from: NodeId) {
+        self.others.lock().lose(from);
+    }
+
     /// How far this node's own wall clock is ahead of the time that the node uses, in milliseconds. It is
     /// negative if the clock is behind.
     pub fn error_ms(&self) -> i64 {

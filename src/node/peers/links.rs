@@ -454,6 +454,7 @@ impl Links {
             let was_up = self.contacts.borrow().get(&peer) == Some(&Contact::Accepted);
             if was_up {
                 self.metrics.links.dec();
+                self.clock.lose(peer);
                 tracing::warn!(peer = %name, %error, "link down");
                 delay = RETRY_MIN;
             } else {
