@@ -34,7 +34,8 @@
 //! 3. The difference between the monotonic clocks is kept during a silence. A live link is only silent when
 //!    this process was suspended, and the messages that it reads first afterwards are old.
 //! 4. A new process has a new monotonic clock. The code that notices a new connection must call
-//!    [`Median::renew`]. Then the next message replaces what was known.
+//!    [`Median::renew`]. Then the next message replaces what was known. The answer to this node's own greeting may come before
+//!    that connection, so it must be announced by [`Median::meet`].
 //!
 //! Caveat: monotonic clocks are trusted, but they stand still while a machine is suspended. If its wall clock stands still too,
 //! the node knows a time that is behind, until it hears two other clocks.
@@ -47,7 +48,7 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 
 use crate::canary::{self, Canary};
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nonce};
 use crate::types::time::{Mono, WallMs, WallRange};
 
 /// The length of a window, in microseconds. The greatest difference between this node's monotonic clock and
@@ -110,6 +111,8 @@ impl Heard {
 #[derive(Debug, Clone)]
 pub struct Median {
     heard: BTreeMap<NodeId, Heard>,
+    /// The process of each peer that has last answered a greeting.
+    processes: BTreeMap<NodeId, Nonce>,
     /// The last agreed time minus this node's monotonic clock at that moment, in milliseconds.
     agreed_offset: Option<i64>,
     /// The allowed difference between two right clocks, in milliseconds.
@@ -132,6 +135,7 @@ impl Median {
     pub fn new(max_skew_ms: u64, stored: WallMs) -> Median {
         Median {
             heard: BTreeMap::new(),
+            processes: BTreeMap::new(),
             agreed_offset: None,
             skew: ms(max_skew_ms),
             stored,
@@ -188,6 +192,14 @@ impl Median {
     pub fn renew(&mut self, from: NodeId) {
         if let Some(heard) = self.heard.get_mut(&from) {
             heard.may_be_replaced = true;
+        }
+    }
+
+    /// Notes which process of a peer has answered a greeting. By the monotonic clock of its predecessor, the wall clock of a new
+    /// process would seem ahead by as long as that one had run.
+    pub fn meet(&mut self, from: NodeId, process: Nonce) {
+        if self.processes.insert(from, process) != Some(process) {
+            self.renew(from);
         }
     }
 

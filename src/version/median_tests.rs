@@ -173,6 +173,18 @@ fn the_monotonic_clock_of_a_new_process_replaces_the_old_one() {
     assert_eq!(median.read(wall(900), at(8)).believed, WallMs(wall(101).0 + LIMIT));
 }
 
+/// The third node is restarted, and this node's greeting reaches it before it connects.
+#[test]
+fn a_restarted_node_does_not_seem_to_agree_with_a_clock_that_is_ahead() {
+    let mut median = started();
+    median.meet(NodeId(3), Nonce(1));
+    median.heard(NodeId(3), clocks(wall(100), at(9_000)), at(7));
+    median.heard(NodeId(2), clocks(wall(7_300), at(7)), at(7));
+    median.meet(NodeId(3), Nonce(2));
+    median.heard(NodeId(3), clocks(wall(101), at(0)), at(8));
+    assert_eq!(median.read(wall(101), at(8)), WallRange::exact(wall(101)));
+}
+
 /// After a pause, a process reads old messages first. These messages must not set the time of the process
 /// back, and must not count as new ones.
 #[test]

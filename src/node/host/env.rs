@@ -25,7 +25,7 @@ use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
 use crate::ring::release::ReleaseLevel;
 use crate::telemetry::audit::Audit;
-use crate::types::ids::NodeId;
+use crate::types::ids::{NodeId, Nonce};
 use crate::types::time::{Mono, WallMs, WallRange};
 use crate::version::median::{Clocks, Median};
 
@@ -67,6 +67,14 @@ impl ClusterClock {
     /// clock.
     pub fn renew(&self, from: NodeId) {
         self.others.lock().renew(from);
+    }
+
+    /// Notes the clocks with which a process of another node has answered a greeting.
+    pub fn welcomed(&self, from: NodeId, process: Nonce, clocks: Clocks) {
+        let at = self.own.mono();
+        let mut others = self.others.lock();
+        others.meet(from, process);
+        others.heard(from, clocks, at);
     }
 
     /// Notes that the link to another node has broken. Its clock counts again with its next message.

@@ -189,7 +189,7 @@ impl Introduction for Links {
         // This way the node knows the clocks of the others before it serves clients. Its own clock
         // may not be set yet.
         if let Some(clocks) = welcome.clocks {
-            self.clock.heard(peer, clocks);
+            self.clock.welcomed(peer, welcome.nonce, clocks);
         }
         if self.refill.heard(peer, welcome.has_replaced, welcome.map, welcome.clock) {
             self.refill_due.send_replace(());
