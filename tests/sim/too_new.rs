@@ -89,8 +89,8 @@ fn a_clock_that_is_minutes_behind_stops_no_exchange() {
     }
 }
 
-/// A repair waits until the records that existed at its beginning are old enough. If the clock stands still,
-/// they never are, and the repair reports this.
+/// A repair waits until the records that existed at its beginning are old enough. If the time stands still,
+/// they never are, and the repair reports this. That takes both clocks, because a node corrects a single one.
 #[test]
 fn a_repair_reports_records_that_stay_too_new() {
     apart!();
@@ -103,7 +103,9 @@ fn a_repair_reports_records_that_stay_too_new() {
     run(&mut cluster, 2_000);
     assert_eq!(records(&cluster), [0, 1]);
     let stands_still = |cluster: &Cluster| {
-        cluster.hosts[0].offset.fetch_sub(1, Ordering::Relaxed);
+        for host in &cluster.hosts {
+            host.offset.fetch_sub(1, Ordering::Relaxed);
+        }
     };
     let told = repair(&mut cluster, "first", stands_still);
     let problems: Vec<&str> = told.problems.iter().map(|problem| &problem.problem[..]).collect();
