@@ -68,16 +68,21 @@ class Cluster:
             self.nodes[node].kill()
             self.nodes[node].wait()
 
-    def gets(self, node: int) -> int:
-        """How many gets of clients the node has coordinated."""
+    def http(self, node: int, path: str, body: str | None = None) -> str:
+        """Sends a POST if there is a body, and otherwise a GET."""
         ca_file = self.env.get("QUORAL_CA_FILE")
-        url = f"{'https' if ca_file else 'http'}://127.0.0.1:{self.ports[node] + 2}/metrics"
+        url = f"{'https' if ca_file else 'http'}://127.0.0.1:{self.ports[node] + 2}{path}"
         login = {"Authorization": f"Bearer {self.env['QUORAL_TOKEN']}"} if ca_file else {}
         tls = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=ca_file))
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}), tls)
-        with direct.open(urllib.request.Request(url, headers=login), timeout=PATIENCE) as page:
-            counts = re.findall(r'^quoral_requests_total\{verb="Get".* (\d+)$', page.read().decode(), re.MULTILINE)
-        return sum(map(int, counts))
+        request = urllib.request.Request(url, None if body is None else body.encode(), login)
+        with direct.open(request, timeout=PATIENCE) as page:
+            return str(page.read().decode())
+
+    def gets(self, node: int) -> int:
+        """How many gets of clients the node has coordinated."""
+        metrics = self.http(node, "/metrics")
+        return sum(map(int, re.findall(r'^quoral_requests_total\{verb="Get".* (\d+)$', metrics, re.MULTILINE)))
 
     def heal(self) -> None:
         """Returns when all nodes run, and each reaches all others."""

@@ -316,7 +316,7 @@
     - {create_index: {index: by_n, field: n, number: true}}
     # An expired value stays in the index until it is purged. These are more than a page with this limit examines.
     # They are also more than the 1 024 that a node skips in one listing, which it does once they have been expired for a moment.
-    - {repeat: {times: 1100, callers: 24, request: {op: put, key: "expired:#", value: '{"n": 1}', ttl_ms: 1}}}
+    - {fill_expired: {count: 1100, value: '{"n": 1}'}}
     - {put: {key: live, value: '{"n": [2, 3]}'}}
     - {built: {}}
     - {query_pages: {index: by_n, limit: 1}, is: {rows: [{term: "2"}], pages: {above: 1}}}

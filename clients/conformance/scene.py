@@ -106,6 +106,13 @@ class Scene:
         assert loaded.returncode == 0, loaded.stderr
         return {"rows": [{"key": key, "sort": row["sort"], "values": [row["value"]]} for row in rows]}
 
+    def fill_expired(self, count: int, value: str) -> None:
+        """Writes so many keys to all replicas, with a TTL of one millisecond."""
+        rows = [{"key": f"expired:{n}", "value": value} for n in range(count)]
+        path = f"/v1/{self._keyspace}?ttl=1ms&w=all&timeout=30s"
+        for first in range(0, count, 100):
+            self._cluster.http(0, path, json.dumps(rows[first : first + 100]))
+
     def changes(self, until: dict[str, list[str]]) -> Json:
         """Reads pages until their latest changes are exactly these."""
         latest: dict[str, list[str]] = {}
