@@ -1,12 +1,13 @@
 //! What the background jobs of a node do now, for `quoral workers`.
 //!
 //! Each job tells [`Workers`] when it begins, how far it is, when it has finished, and what holds it up. The node only
-//! shows this to operators. No decision depends on it.
+//! shows this to operators. No decision depends on it, except on the backlogs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
+use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
 use crate::types::time::WallMs;
 
@@ -179,6 +180,14 @@ pub struct WorkStatus {
     pub waits_for: BTreeSet<NodeId>,
     /// When the work was last finished.
     pub finished: Option<WallMs>,
+    pub backlog: Backlog,
+}
+
+impl WorkStatus {
+    /// An idle job, with the facts that outlast a change of the state.
+    fn lasting(&self) -> WorkStatus {
+        WorkStatus { finished: self.finished, backlog: self.backlog, ..WorkStatus::default() }
+    }
 }
 
 /// The state of a node that matters to many jobs.
@@ -231,18 +240,21 @@ impl Workers {
     /// Notes that a job works, and how far it is.
     pub fn running(&self, work: Work, done: u64, left: u64) {
         self.update(work, |status| {
-            let finished = status.finished;
-            *status = WorkStatus { state: WorkState::Running, done, left, finished, ..WorkStatus::default() };
+            *status = WorkStatus { state: WorkState::Running, done, left, ..status.lasting() };
         });
     }
 
     /// Notes that a job can't go on now, and why.
     pub fn waiting(&self, work: Work, left: u64, reason: &str, waits_for: BTreeSet<NodeId>) {
         self.update(work, |status| {
-            let finished = status.finished;
             let (state, reason) = (WorkState::Waiting, reason.to_owned());
-            *status = WorkStatus { state, left, reason, waits_for, finished, ..WorkStatus::default() };
+            *status = WorkStatus { state, left, reason, waits_for, ..status.lasting() };
         });
+    }
+
+    /// Notes how far a job is behind. That stands until the next call, or until the job is idle or off.
+    pub fn backlog(&self, work: Work, backlog: Backlog) {
+        self.update(work, |status| status.backlog = backlog);
     }
 
     /// Notes that a job waits because of an error, which it has logged.

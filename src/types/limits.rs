@@ -385,6 +385,8 @@ pub const SWEEP_REST: (u32, u32) = (1, 9);
 /// The longest rest of a sweep (the deletion of dropped keyspaces). A sweep also waits this long after an
 /// error of the storage.
 pub const SWEEP_REST_MAX: Duration = Duration::from_secs(1);
+/// A background job whose oldest work has been due for this long does not rest any more.
+pub const BACKLOG_URGENT: Duration = Duration::from_secs(5);
 
 /// The most indexes of a keyspace. Each one parses the old and the new value of a put.
 pub const INDEXES_OF_KEYSPACE: usize = 8;

@@ -6,6 +6,7 @@
 //! This is layer 0 and pure: every other module may import it, and it imports no other module of Quoral.
 
 pub mod attribute;
+pub mod backlog;
 pub mod decimal;
 pub mod disk;
 pub mod error;

@@ -1,0 +1,47 @@
+//! How far a background job is behind, and how long it may rest for that.
+//!
+//! A job that always gives way to clients never catches up with the work that they cause. So a job rests only while it is hardly
+//! behind. No rate is fixed: a rest is a multiple of the time that the step before it took.
+
+use std::time::Duration;
+
+use super::limits::{BACKLOG_URGENT, SWEEP_REST, SWEEP_REST_MAX};
+
+/// For how long the oldest work of a job has been due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Backlog {
+    /// Of all work.
+    pub oldest: Duration,
+    /// Of the work that waits for no other node or site. Only this says that the job is too slow.
+    pub workable: Duration,
+}
+
+impl Backlog {
+    /// The backlog of a job whose work waits for nobody.
+    pub fn of(age: Duration) -> Backlog {
+        Backlog { oldest: age, workable: age }
+    }
+
+    /// How long to rest after a step that `took` so long. The rest shrinks evenly, and is zero from [`BACKLOG_URGENT`] on.
+    pub fn rest(self, took: Duration, is_busy: bool) -> Duration {
+        let times = if is_busy { SWEEP_REST.1 } else { SWEEP_REST.0 };
+        let slack = BACKLOG_URGENT.saturating_sub(self.workable).div_duration_f64(BACKLOG_URGENT);
+        took.saturating_mul(times).min(SWEEP_REST_MAX).mul_f64(slack)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_rests_less_the_further_it_is_behind() {
+        let took = Duration::from_millis(100);
+        let rest = |backlog: Backlog, is_busy| backlog.rest(took, is_busy).as_millis();
+        assert_eq!((rest(Backlog::default(), false), rest(Backlog::default(), true)), (100, 900));
+        assert_eq!(rest(Backlog::of(BACKLOG_URGENT / 2), true), 450);
+        assert_eq!(rest(Backlog::of(BACKLOG_URGENT), true), 0);
+        assert_eq!(rest(Backlog { oldest: Duration::MAX, workable: Duration::ZERO }, true), 900);
+        assert_eq!(Backlog::default().rest(Duration::MAX, true), SWEEP_REST_MAX);
+    }
+}
