@@ -11,6 +11,8 @@
 //!    that follows it, so a position is never ahead of what was read.
 //! 5. After a read error the scrub pauses, then reads the same step again.
 //! 6. If an operator wants a pass, it begins at once. If there is one already, it goes on.
+//! 7. Unless the operator has set a rate, the rests of a pass take at most half of the interval, however much is stored. They
+//!    end when the pass has lasted for the whole interval. But while clients are served, the scrub reads at most half of the time.
 
 use std::time::Duration;
 
@@ -25,6 +27,14 @@ const REST_BUSY: Duration = Duration::from_millis(20);
 /// How long the scrub pauses after the storage could not be read.
 const PAUSE: Duration = Duration::from_secs(5);
 
+/// How many bytes the scrub reads in a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rate {
+    AtMost(u64),
+    /// It reads more if a pass would not end within the interval otherwise.
+    Usually(u64),
+}
+
 /// What can happen to the scrub, which reads everything stored to find damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -38,6 +48,8 @@ pub enum Event {
     Read {
         /// How many bytes of keys and values the step has read.
         bytes: u64,
+        /// About how many bytes a whole pass reads.
+        pass_bytes: u64,
         /// The key at which the next step begins; `None` at the end of the pass.
         next: Option<Vec<u8>>,
         /// Whether the node is serving clients. Then the scrub rests for longer.
@@ -75,18 +87,47 @@ enum Next {
 #[derive(Debug, Clone)]
 pub struct Pace {
     interval: Duration,
-    rate: u64,
+    rate: Rate,
     position: Position,
     next: Next,
     noted_at: Mono,
-    is_reading: bool,
+    /// When the pass began, or went on after a start of the node; `None` between passes.
+    began_at: Option<Mono>,
+    /// When the step began that is being read.
+    reading_since: Option<Mono>,
 }
 
 impl Pace {
-    /// Prepares a scrub that makes one pass in each `interval`, and reads at most `rate` bytes per second. It
-    /// continues from `position`.
-    pub fn new(interval: Duration, rate: u64, position: Position) -> Pace {
-        Pace { interval, rate, position, next: Next::Look, noted_at: Mono(0), is_reading: false }
+    /// Prepares a scrub that makes one pass in each `interval`, and reads at this `rate`. It continues from `position`.
+    pub fn new(interval: Duration, rate: Rate, position: Position) -> Pace {
+        Pace {
+            interval,
+            rate,
+            position,
+            next: Next::Look,
+            noted_at: Mono(0),
+            began_at: None,
+            reading_since: None,
+        }
+    }
+
+    /// For how long the pass should have ended. A pass that the operator's rate makes slow counts too.
+    pub fn overdue(&self, now: Mono) -> Duration {
+        since(self.began_at, now).saturating_sub(self.interval)
+    }
+
+    /// Rules 2 and 7.
+    fn rest(&self, now: Mono, bytes: u64, pass_bytes: u64, is_busy: bool) -> Duration {
+        let (Rate::AtMost(rate) | Rate::Usually(rate)) = self.rate;
+        let by_rate = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(1));
+        let usual = if is_busy { by_rate.max(REST_BUSY) } else { by_rate };
+        if matches!(self.rate, Rate::AtMost(_)) {
+            return usual;
+        }
+        let share = bytes as f64 / pass_bytes.max(bytes).max(1) as f64;
+        let affordable =
+            if self.overdue(now).is_zero() { (self.interval / 2).mul_f64(share) } else { Duration::ZERO };
+        usual.min(if is_busy { affordable.max(since(self.reading_since, now)) } else { affordable })
     }
 
     fn is_due(&self, wall: WallMs) -> bool {
@@ -100,8 +141,8 @@ impl Pace {
         effects.push(Effect::Rest(NOTE_EVERY.min(self.interval)));
     }
 
-    fn read(&mut self, from: Vec<u8>, effects: &mut Vec<Effect>) {
-        self.is_reading = true;
+    fn read(&mut self, now: Mono, from: Vec<u8>, effects: &mut Vec<Effect>) {
+        self.reading_since = Some(now);
         effects.push(Effect::Read(from));
     }
 
@@ -110,7 +151,8 @@ impl Pace {
             Next::Look if is_wanted || self.is_due(wall) => {
                 self.noted_at = now;
                 let from = self.position.next.clone().unwrap_or_default();
-                self.read(from, effects);
+                self.began_at = Some(now);
+                self.read(now, from, effects);
             }
             Next::Look => self.look_again(effects),
             Next::Read(from) => {
@@ -118,15 +160,20 @@ impl Pace {
                     self.noted_at = now;
                     effects.push(Effect::Note(self.position.clone()));
                 }
-                self.read(from, effects);
+                self.read(now, from, effects);
             }
             Next::End => {
                 self.position.ended_at = Some(wall);
+                self.began_at = None;
                 effects.extend([Effect::Note(self.position.clone()), Effect::Passed]);
                 self.look_again(effects);
             }
         }
     }
+}
+
+fn since(then: Option<Mono>, now: Mono) -> Duration {
+    Duration::from_micros(then.map_or(0, |then| now.micros_since(then)))
 }
 
 impl Machine for Pace {
@@ -138,16 +185,15 @@ impl Machine for Pace {
             Event::Start => self.look_again(effects),
             Event::Rested(wall) => self.rested(now, wall, false, effects),
             Event::Wanted(wall) => self.rested(now, wall, true, effects),
-            Event::Read { bytes, next, is_busy } => {
-                self.is_reading = false;
-                let by_rate = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.rate.max(1));
-                let least = if is_busy { REST_BUSY } else { Duration::ZERO };
+            Event::Read { bytes, pass_bytes, next, is_busy } => {
+                let rest = self.rest(now, bytes, pass_bytes, is_busy);
+                self.reading_since = None;
                 self.position.next.clone_from(&next);
                 self.next = next.map_or(Next::End, Next::Read);
-                effects.push(Effect::Rest(by_rate.max(least)));
+                effects.push(Effect::Rest(rest));
             }
             Event::Failed => {
-                self.is_reading = false;
+                self.reading_since = None;
                 self.next = Next::Read(self.position.next.clone().unwrap_or_default());
                 effects.push(Effect::Rest(PAUSE));
             }
@@ -155,7 +201,7 @@ impl Machine for Pace {
     }
 
     fn check_invariants(&self) {
-        assert!(!self.is_reading || self.next == Next::Look, "it reads one step at a time");
+        assert!(self.reading_since.is_none() || self.next == Next::Look, "it reads one step at a time");
         if let Next::Read(from) = &self.next {
             let stored = self.position.next.as_deref().unwrap_or_default();
             assert_eq!(from, stored, "after a restart, the scrub would leave out what it has not read");

@@ -195,8 +195,8 @@ pub const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub const UPGRADE_SETTLE_DEFAULT: Duration = Duration::from_secs(600);
 /// The longest such time that can be configured.
 pub const UPGRADE_SETTLE_MAX: Duration = Duration::from_secs(365 * 86_400);
-/// How many bytes of keys and values the scrub reads in a second. At this rate, it reads a terabyte in three
-/// days.
+/// How many bytes of keys and values the scrub reads in a second, unless a pass needs more to end within its
+/// interval.
 pub const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
 /// How many bytes, approximately, one step of the scrub (the search for damaged data) reads. That takes a few
 /// milliseconds.

@@ -254,9 +254,12 @@ const KEYS: [Key; 59] = {
             "time between two scrubs, which read all data to find corruption; 0 turns scrubs off",
             |c| c.repair.scrub_interval_ms.to_string(),
         ),
-        key("repair", "scrub_rate_bytes", "rate limit for the disk reads of a scrub, per second", |c| {
-            c.repair.scrub_rate_bytes.to_string()
-        }),
+        key(
+            "repair",
+            "scrub_rate_bytes",
+            "rate limit for the disk reads of a scrub, per second; if left at the default, a scrub reads faster when it needs that to end within its interval",
+            |c| c.repair.scrub_rate_bytes.to_string(),
+        ),
         key(
             "repair",
             "read_repair",

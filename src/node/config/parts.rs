@@ -259,7 +259,7 @@ pub struct RepairConfig {
     pub message_age_ms: u64,
     /// The time between two passes of the scrub, in milliseconds. 0 means never.
     pub scrub_interval_ms: u64,
-    /// How many bytes the scrub reads in a second.
+    /// How many bytes the scrub reads in a second. The default is exceeded if a pass needs that to end within its interval.
     pub scrub_rate_bytes: u64,
     /// Whether a read repairs the replicas that differ. Without this G3 does not hold. Only tests switch it
     /// off, to test other ways of repair.

@@ -27,7 +27,7 @@ use crate::node::peers::links::Links;
 use crate::node::store::Committer;
 use crate::node::store::job::Restored;
 use crate::replica::heal::{Effect, Event, Heal};
-use crate::replica::pace::{self, Pace};
+use crate::replica::pace::{self, Pace, Rate};
 use crate::replica::quarantine::DamageReport;
 use crate::replica::scrub::{self, Position, ScrubStep};
 use crate::replica::stored::LoadError;
@@ -39,9 +39,10 @@ use crate::storage::upkeep::Upkeep;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkState};
 use crate::text::escape::escape;
+use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
-use crate::types::limits::{HEAL_AGAIN, HEAL_NO_VERSION_AGAIN, HEALINGS_AT_ONCE};
+use crate::types::limits::{HEAL_AGAIN, HEAL_NO_VERSION_AGAIN, HEALINGS_AT_ONCE, SCRUB_RATE_DEFAULT};
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::codec;
@@ -79,7 +80,7 @@ pub struct ScrubParts {
 pub struct Scrubber {
     pub(super) parts: ScrubParts,
     interval: Duration,
-    rate: u64,
+    rate: Rate,
     /// Is notified when an operator wants a pass now.
     wanted: Notify,
     /// How many files were salvaged before the last pass came to its first key.
@@ -128,7 +129,10 @@ impl Scrubber {
         Scrubber {
             parts,
             interval,
-            rate: config.scrub_rate_bytes,
+            rate: match config.scrub_rate_bytes {
+                SCRUB_RATE_DEFAULT => Rate::Usually(SCRUB_RATE_DEFAULT),
+                rate => Rate::AtMost(rate),
+            },
             wanted: Notify::new(),
             files_covered: AtomicU64::new(0),
         }
@@ -220,7 +224,10 @@ impl Scrubber {
                 }
             }
             let Some(event) = event else { return };
-            machine.checked_step(driver.clock.mono(), event, &mut effects);
+            let now = driver.clock.mono();
+            machine.checked_step(now, event, &mut effects);
+            // Fewer writes would not let a pass end sooner, so none of this counts as a reason to slow them.
+            workers.backlog(Work::Scrub, Backlog { oldest: machine.overdue(now), ..Backlog::default() });
         }
     }
 
@@ -235,7 +242,10 @@ impl Scrubber {
                 }
                 self.note(&done);
                 let is_busy = self.parts.admission.is_busy();
-                pace::Event::Read { bytes: done.bytes, next: done.next, is_busy }
+                // A pass reads the files, and then the keys and values, which are not compressed.
+                let file_bytes = self.parts.committer.storage().disk_bytes();
+                let pass_bytes = file_bytes + file_bytes.max(self.parts.metrics.live_bytes.get());
+                pace::Event::Read { bytes: done.bytes, pass_bytes, next: done.next, is_busy }
             }
             failed => {
                 tracing::warn!(?failed, "the scrub can't read now");

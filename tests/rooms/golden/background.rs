@@ -128,7 +128,9 @@ pub fn scrub(words: &[&str]) -> Box<dyn Scripted> {
     let number = |name: &str| o.get(name).map(|text| text.parse().expect("a number"));
     let position = Position { next: key_of(&o), ended_at: number("ended").map(WallMs) };
     let interval = Duration::from_millis(number("interval").expect("an interval"));
-    Script::boxed(scrub_event, scrub_effect, Pace::new(interval, number("rate").unwrap_or(1_000), position))
+    let limit = pace::Rate::AtMost(number("rate").unwrap_or(1_000));
+    let rate = number("usually").map_or(limit, pace::Rate::Usually);
+    Script::boxed(scrub_event, scrub_effect, Pace::new(interval, rate, position))
 }
 
 fn scrub_event(words: &[&str]) -> pace::Event {
@@ -138,6 +140,7 @@ fn scrub_event(words: &[&str]) -> pace::Event {
         ["rested", wall] => pace::Event::Rested(WallMs(wall.parse().expect("milliseconds"))),
         ["read", bytes, ..] => pace::Event::Read {
             bytes: bytes.parse().expect("a number"),
+            pass_bytes: o.get("of").map_or(0, |bytes| bytes.parse().expect("a number")),
             next: key_of(&o),
             is_busy: words.contains(&"busy"),
         },
