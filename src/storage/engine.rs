@@ -1,12 +1,12 @@
 //! What a storage engine must do. The commit log in front of it makes writes durable, so an engine need not be quick at that.
 
-use std::ops::Bound;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::span::Span;
+use super::span::{Bounds, Span};
 use super::upkeep::Upkeep;
-use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, Visit, Write};
+use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, Write};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -59,6 +59,9 @@ impl Entry {
     }
 }
 
+/// Gets each key of a scan with its value, or with `None` for a delete. Returns whether the scan goes on.
+pub type VisitEntry<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>) -> bool;
+
 /// See [`Engine::ingest`].
 pub type KeysIn<'a> = &'a dyn Fn(&Span) -> Option<Vec<Vec<u8>>>;
 
@@ -84,26 +87,15 @@ pub trait Engine: Send + Sync {
         None
     }
 
-    /// Does what [`super::Storage::scan`] does.
+    /// Does what [`super::Storage::scan`] does, or with [`Reach::Memory`] what [`super::Storage::scan_cached`] does. If the engine
+    /// has to cross deletes, it shows them too, so that the log can spare the next scan that work.
     fn read_range(
         &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
+        bounds: Bounds<'_>,
         reverse: bool,
-        visit: Visit<'_>,
+        reach: Reach,
+        visit: VisitEntry<'_>,
     ) -> Result<(), StorageError>;
-
-    /// Does what [`super::Storage::scan_cached`] does.
-    fn read_cached_range(
-        &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        reverse: bool,
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        let _ = (from, to, reverse, visit);
-        Err(StorageError::NotCached)
-    }
 
     /// Does what [`super::Storage::prepare_table`] does.
     fn write_table(&self, puts: &Batch) -> Option<PreparedTable> {
@@ -112,7 +104,7 @@ pub trait Engine: Send + Sync {
     }
 
     /// Does what [`super::Storage::add_table`] does, without the sync. `logged` lists the keys that the commit log has in a span, or
-    /// returns `None` if the table must not be added.
+    /// returns `None` if the table must not be added. The engine must call it once, with the table's span, before it adds the table.
     fn ingest(&self, table: PreparedTable, logged: KeysIn<'_>) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
         let _ = (table, logged);
         Ok(None)
@@ -174,6 +166,12 @@ pub trait DiskEngine: Engine {
     /// Whether the deletes that wait in the commit log would free so much space that the engine should get them ahead of time.
     /// `is_deleted` says whether a key is one of them.
     fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool;
+
+    /// For how long the search for dead large values should have ended. The compaction must hurry until this is zero.
+    fn overdue(&self, now: Mono) -> Duration {
+        let _ = now;
+        Duration::ZERO
+    }
 
     /// Begins a compaction even if it is not worth the work. Does nothing if one is already going on.
     fn compact_anyway(&self) -> Result<(), StorageError>;

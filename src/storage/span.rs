@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::schema::prefix_end;
 
+/// The two ends of a scan.
+pub type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
 /// The keys from `from` up to, but without, `to`. It is empty unless `from < to`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {

@@ -10,6 +10,7 @@ use crate::storage::disk::DiskStorage;
 use crate::storage::engine::CompactionStep;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
+use crate::types::backlog::Backlog;
 
 /// The pause when there is nothing to compact, and the pause after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,10 +27,13 @@ const REST_MAX: Duration = Duration::from_secs(5);
 
 /// Compacts for as long as the node runs. The space of deleted data is freed when the engine has at least `least` bytes, or
 /// when the disk is full. If `least` is 0, it is freed only on a full disk.
+///
+/// The backlog is the time for which the compaction has not kept up. A merge that takes hours is none, as long as it does keep up.
 pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, metrics: Arc<Metrics>) {
     let workers = &metrics.workers;
     let least = if least == 0 { u64::MAX } else { least };
     let mut offer_at = clock.mono() + OFFER_EVERY;
+    let mut behind_since = None;
     loop {
         let engine = storage.clone();
         let began = clock.mono();
@@ -44,7 +48,17 @@ pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, m
             engine.engine().compact(began, least)
         });
         let step = step.await;
-        let rest = REST_MAX.min(Duration::from_micros(clock.mono().micros_since(began)) * REST_TIMES);
+        let now = clock.mono();
+        behind_since = match step {
+            Ok(Ok(CompactionStep::Behind)) => behind_since.or(Some(began)),
+            // The merge that has ended may have interrupted one that is still behind.
+            Ok(Ok(CompactionStep::Compacted(..))) => behind_since,
+            _ => None,
+        };
+        let behind = Duration::from_micros(behind_since.map_or(0, |since| now.micros_since(since)));
+        let overdue = storage.engine().overdue(now);
+        let took = Duration::from_micros(now.micros_since(began));
+        let rest = if overdue.is_zero() { REST_MAX.min(took * REST_TIMES) } else { Duration::ZERO };
         let pause = match step {
             Ok(Ok(CompactionStep::Idle)) => {
                 workers.idle(Work::Compaction, None);
@@ -82,6 +96,7 @@ pub async fn run(clock: Arc<dyn Clock>, storage: Arc<DiskStorage>, least: u64, m
                 Err(_) => return,
             },
         };
+        workers.backlog(Work::Compaction, Backlog::of(behind.max(overdue)));
         metrics.live_bytes.set(storage.engine().live_bytes());
         tokio::time::sleep(pause).await;
     }

@@ -30,6 +30,7 @@
 //! - The tables take memory: up to about three times the size of the largest segment of the log.
 
 mod files;
+mod gaps;
 mod scans;
 mod segment;
 mod syncs;
@@ -37,6 +38,7 @@ mod tables;
 mod upkeep;
 mod writes;
 
+use std::cell::Cell;
 use std::ops::{Bound, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -96,6 +98,8 @@ pub struct Logged<E: ?Sized> {
     moved: AtomicUsize,
     /// The first failure after which it is not known what is durable.
     failed: OnceLock<StorageError>,
+    #[cfg(test)]
+    pub(super) crossed_deletes: AtomicUsize,
 }
 
 impl<E: Engine + ?Sized> Logged<E> {
@@ -119,13 +123,15 @@ impl<E: Engine + ?Sized> Logged<E> {
             engine,
             dir,
             segment_bytes,
-            tables: RwLock::new(Tables { active, frozen: None }),
+            tables: RwLock::new(Tables { active, ..Tables::default() }),
             log_bytes: AtomicU64::new(log.bytes()),
             syncing: Mutex::default(),
             log: Mutex::new(log),
             flushed: Mutex::default(),
             moved: AtomicUsize::new(0),
             failed: OnceLock::new(),
+            #[cfg(test)]
+            crossed_deletes: AtomicUsize::new(0),
         })
     }
 
@@ -197,7 +203,7 @@ impl<E: Engine + ?Sized> Logged<E> {
     fn prepare_next(&self) -> Result<(), StorageError> {
         let mut log = self.log.lock();
         let is_soon = {
-            let Tables { active, frozen } = &*self.read_tables();
+            let Tables { active, frozen, .. } = &*self.read_tables();
             frozen.is_none() && active.bytes as u64 >= self.last_bytes(&log) / 4
         };
         if !is_soon || !log.free.is_empty() {
@@ -256,7 +262,7 @@ impl<E: Engine + ?Sized> Logged<E> {
         }
         let first_needed = self.read_tables().active.first_segment;
         self.give_to_engine(|engine| engine.persist(Some(first_needed)))?;
-        self.change_tables().frozen = None;
+        self.change_tables().drop_frozen();
         *flushed = None;
         self.moved.store(0, Ordering::Relaxed);
         self.free_before(first_needed).and_then(|()| self.begin_again()).map_err(|error| self.fail(error))?;
@@ -354,7 +360,7 @@ impl<E: DiskEngine + ?Sized> Logged<E> {
         let is_deleted =
             |key: &[u8]| self.read_tables().get(key).is_some_and(|entry| entry.value().is_none());
         let may_freeze = {
-            let Tables { active, frozen } = &*self.read_tables();
+            let Tables { active, frozen, .. } = &*self.read_tables();
             active.has_deletes && frozen.is_none()
         };
         let is_due =
@@ -417,12 +423,18 @@ impl<E: Engine + ?Sized> Storage for Logged<E> {
 
     fn add_table(&self, table: PreparedTable) -> Result<Option<Vec<Vec<u8>>>, StorageError> {
         self.sync()?;
+        let touched = Cell::new(None);
         let logged = |span: &Span| {
+            touched.set(Some(span.clone()));
             let tables = self.read_tables();
             // A start would repeat the older writes of a shared segment. One of them could be a delete that hides a put of the table.
             (!tables.shares_segment()).then(|| tables.keys_in(span))
         };
-        self.engine.ingest(table, &logged).map_err(|error| self.fail(error))
+        let hidden = self.engine.ingest(table, &logged);
+        if let Some(span) = touched.take() {
+            self.change_tables().gaps.forget(&span);
+        }
+        hidden.map_err(|error| self.fail(error))
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StorageError> {

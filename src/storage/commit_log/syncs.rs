@@ -61,7 +61,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             Freeze::Now => 0,
         };
         let written = log.live.last().map_or(0, Segment::used);
-        let Tables { active, frozen } = &*self.read_tables();
+        let Tables { active, frozen, .. } = &*self.read_tables();
         frozen.is_none() && !active.is_empty() && written.max(active.bytes as u64) >= least
     }
 

@@ -13,9 +13,10 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::storage::Batch;
+use super::gaps::{Gap, Gaps};
 use crate::storage::engine::Entry;
 use crate::storage::span::{Span, leading_bytes};
+use crate::storage::{Batch, Write};
 
 /// How many entries a scan copies at a time.
 const CHUNK: usize = 64;
@@ -125,6 +126,8 @@ impl Table {
 pub(super) struct Tables {
     pub active: Table,
     pub frozen: Option<Arc<Table>>,
+    /// Where neither the tables nor the engine show a value.
+    pub gaps: Gaps,
 }
 
 /// The next entries of the tables in a range.
@@ -135,6 +138,33 @@ pub(super) struct Chunk {
 }
 
 impl Tables {
+    pub fn apply(&mut self, batch: &Batch) {
+        for write in &batch.writes {
+            if let Write::Put(key, _) = write {
+                self.gaps.cut_key(key);
+            }
+        }
+        self.active.apply(batch);
+    }
+
+    /// The engine must have all entries of the frozen table.
+    pub fn drop_frozen(&mut self) {
+        self.frozen = None;
+        self.gaps.next_epoch();
+    }
+
+    /// Adds a gap that a scan has found, unless a put has come into it since.
+    pub fn add_gap(&mut self, gap: Gap) {
+        let (from, to) = gap.span.bounds();
+        let is_value = |entry: &Entry| entry.value().is_some();
+        let is_newest = |entry: &Entry| self.get(entry.key()).is_some_and(is_value);
+        let has_value =
+            self.both().any(|table| table.range(from, to).any(|entry| is_value(entry) && is_newest(entry)));
+        if !has_value {
+            self.gaps.add(gap);
+        }
+    }
+
     /// What was last written to `key`; `None` if neither table has the key.
     pub fn get(&self, key: &[u8]) -> Option<&Entry> {
         let found = self.active.entries.get(key);

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::storage::KeyValue;
+use crate::storage::engine::VisitEntry;
 use crate::storage::memory::MemoryStorage;
+use crate::storage::span::Bounds;
 
 /// An engine that survives its log. The second field is the start of the log, as it was made durable.
 #[derive(Clone, Default)]
@@ -30,12 +32,15 @@ impl Engine for Shared {
 
     fn read_range(
         &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
+        (from, to): Bounds<'_>,
         reverse: bool,
-        visit: Visit<'_>,
+        reach: Reach,
+        visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
-        self.0.scan(from, to, reverse, visit)
+        match reach {
+            Reach::Memory => Err(StorageError::NotCached),
+            Reach::Disk => self.0.scan(from, to, reverse, &mut |key, value| visit(key, Some(value))),
+        }
     }
 
     fn check(&self, _: &Batch) -> Result<(), StorageError> {

@@ -91,6 +91,9 @@ impl<E: Engine + ?Sized> Upkeep for Logged<E> {
 
     fn forget_lost(&self, id: u64, span: &Span) -> Result<(), StorageError> {
         self.sync()?;
-        self.behind().forget_lost(id, span)
+        let forgotten = self.behind().forget_lost(id, span);
+        // An older value shows now if its delete was lost, and nobody has deleted it again.
+        self.change_tables().gaps.forget(span);
+        forgotten
     }
 }

@@ -127,7 +127,7 @@ impl<E: Engine + ?Sized> Logged<E> {
             buffer.truncate(before);
             return Err(Lack::Bytes(missing));
         }
-        self.change_tables().active.apply(batch);
+        self.change_tables().apply(batch);
         Ok(())
     }
 

@@ -10,15 +10,19 @@
 //! A table is rewritten when half of it is dead, because more overwrites usually follow. An eighth is enough if its keys are gone: after
 //! a join no more may ever die.
 //!
+//! A large table is first judged by a few of its blobs. A round is slow while it finds nothing, but ends within [`ROUND`] however
+//! many tables there are.
+//!
 //! A value of 16 KiB or more is a blob. While new blobs keep arriving, a table is rewritten only when three quarters of it are dead.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use super::format::{Content, Item, KEY_BYTES_MAX, Kind, Wanted};
 use super::plan::WIDTH;
 use super::room::Disk;
 use super::snapshot::{BLOBS, Snapshot};
-use super::table::{Table, span_of};
+use super::table::{Table, span_of, spread};
 use super::tree::Tree;
 use crate::storage::StorageError;
 use crate::storage::engine::{CompactionStep, Entry};
@@ -30,8 +34,12 @@ pub const BLOB_BYTES_MIN: usize = 16 << 10;
 pub(super) const PREFIX_BYTES: usize = size_of::<u64>();
 /// With more tables than this, neighbours are joined even if all their blobs live.
 const MANY_TABLES: usize = 256;
-/// The collector looks up about this many keys in a second in vain, unless the disk is full.
+/// The collector looks up about this many keys in a second in vain, unless the disk is full or the round is late.
 const LOOKUPS_PER_SECOND: u64 = 4_000;
+/// A round that has passed a smaller share of the tables than of this time is late.
+pub(super) const ROUND: Duration = Duration::from_mins(5);
+/// So many blobs of a table are looked up first, if it has more than twice as many.
+const PROBES: u64 = 64;
 
 /// Until this many seconds after the last new blob, the collector waits for more to die. That saves two thirds of its copies.
 const BUSY_SECONDS: u64 = 3;
@@ -48,6 +56,7 @@ pub(super) fn blob_of(entry: &Entry) -> Option<&[u8]> {
 pub(super) struct Collector {
     /// Where the round goes on.
     next: Option<Vec<u8>>,
+    began_at: Mono,
     /// How often keys were flushed or dropped before the last round, and how many eighths of a table had to be dead.
     seen: Option<(u64, u64)>,
     /// The greatest key that a blob has had.
@@ -55,10 +64,19 @@ pub(super) struct Collector {
     busy_until: u64,
     second: u64,
     /// How many keys were looked up in that second. A debt is carried over.
-    lookups: u64,
+    pub lookups: u64,
 }
 
 impl Collector {
+    /// A round that only keeps its schedule ends a little after [`ROUND`], so it has that time once more.
+    pub fn overdue(&self, now: Mono) -> Duration {
+        if self.next.is_some() { self.age(now).saturating_sub(2 * ROUND) } else { Duration::ZERO }
+    }
+
+    fn age(&self, now: Mono) -> Duration {
+        Duration::from_micros(now.micros_since(self.began_at))
+    }
+
     /// Looks at one table. `changes` grows whenever blobs may have died.
     pub fn step(
         &mut self,
@@ -85,21 +103,32 @@ impl Collector {
         };
         if self.next.is_none() && self.seen.replace((changes, eighths)) != self.seen {
             self.next = Some(Vec::new());
+            self.began_at = now;
         }
-        let Some(from) = self.next.take_if(|_| self.lookups < LOOKUPS_PER_SECOND || is_full) else {
-            return Ok(CompactionStep::Idle);
-        };
-
+        let Some(from) = self.next.take() else { return Ok(CompactionStep::Idle) };
         let rest = run.overlapping((Bound::Included(&from), Bound::Unbounded));
         if rest.is_empty() {
             return Ok(if from.is_empty() { CompactionStep::Idle } else { CompactionStep::More });
         }
+        let passed = (run.tables.len() - rest.len()) as f64 / run.tables.len() as f64;
+        let must_hurry = is_full || passed < self.age(now).div_duration_f64(ROUND);
+        if !must_hurry && self.lookups >= LOOKUPS_PER_SECOND {
+            self.next = Some(from);
+            return Ok(CompactionStep::Idle);
+        }
+
         let most_bytes = if run.tables.len() > MANY_TABLES { disk.table_bytes(u64::MAX)? } else { disk.unit };
         let tables = if is_full { &rest[..1] } else { to_join(rest, most_bytes) };
         self.next = Some(span_of(tables).to);
-        match collect(tables, &snapshot, tree, disk, eighths) {
+        let items = tables[0].size().items;
+        let may_probe = !is_full && tables.len() == 1 && items > 2 * PROBES;
+        let (step, lookups) = match may_probe && seems_alive(&tables[0], &snapshot, changes, eighths) {
+            true => (Ok(CompactionStep::More), PROBES),
+            false => (collect(tables, &snapshot, tree, disk, eighths), items),
+        };
+        match step {
             Ok(CompactionStep::More) => {
-                self.lookups += if is_full { 0 } else { tables[0].size().items };
+                self.lookups += if must_hurry { 0 } else { lookups };
                 Ok(CompactionStep::More)
             }
             // Other tables may need no room, and the next flush brings another round.
@@ -107,6 +136,37 @@ impl Collector {
             step => step.inspect_err(|_| self.seen = None),
         }
     }
+}
+
+/// What has become of a blob.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Live,
+    Overwritten,
+    /// Its key was deleted or dropped.
+    Gone,
+}
+
+fn fate_of(blob_key: &[u8], snapshot: &Snapshot) -> Result<Fate, StorageError> {
+    let (prefix, key) = blob_key.split_at(PREFIX_BYTES);
+    Ok(match snapshot.find(&Wanted::new(key))? {
+        Some((_, item)) if item.content() == Content::Blob(prefix) => Fate::Live,
+        Some((_, item)) if !item.is_delete() => Fate::Overwritten,
+        _ => Fate::Gone,
+    })
+}
+
+/// Whether [`PROBES`] blobs show that a table is far from worth a rewrite. After each change other blobs are chosen, so a wrong
+/// estimate does not last. An error is left for [`collect`] to report.
+fn seems_alive(table: &Table, snapshot: &Snapshot, changes: u64, eighths: u64) -> bool {
+    let (mut dead, mut gone) = (0, 0);
+    for offset in spread(changes.wrapping_mul(PROBES), PROBES, table.file.info.item_bytes) {
+        let Ok(Some(block)) = table.file.block_at(offset) else { return false };
+        let Ok(fate) = fate_of(&block.last_key, snapshot) else { return false };
+        dead += u64::from(fate != Fate::Live);
+        gone += u64::from(fate == Fate::Gone);
+    }
+    8 * dead + PROBES < eighths * PROBES && 16 * gone < PROBES
 }
 
 /// The first tables, if it is worth it to make one of them. Otherwise the first table alone.
@@ -134,16 +194,15 @@ fn collect(
     for table in tables {
         let mut from = Vec::new();
         while let Some(block) = table.file.block_for(&from)? {
-            let (prefix, key) = block.last_key.split_at(PREFIX_BYTES);
             let bytes = block.bytes.end - block.bytes.start;
             all_bytes += bytes;
-            match snapshot.find(&Wanted::new(key))? {
-                Some((_, item)) if item.content() == Content::Blob(prefix) => {
+            match fate_of(&block.last_key, snapshot)? {
+                Fate::Live => {
                     live_bytes += bytes;
                     live.push((table, block.bytes));
                 }
-                Some((_, item)) if !item.is_delete() => {}
-                _ => gone_bytes += bytes,
+                Fate::Overwritten => {}
+                Fate::Gone => gone_bytes += bytes,
             }
             from = successor(&block.last_key);
         }

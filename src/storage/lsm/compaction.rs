@@ -24,7 +24,7 @@ pub(super) struct Compaction {
     to_trim: Vec<u64>,
     /// The newest run when trimming last began. Until there is a newer one or a drop, trimming would find nothing more.
     pub trimmed_at: Option<u64>,
-    /// So many deletes in a row that scans are slow. Only this span is merged for them.
+    /// So many deletes close together that scans are slow. Only this span is merged for them.
     pub in_the_way: Option<Span>,
 }
 
@@ -77,6 +77,17 @@ impl Compaction {
     /// Whether files are trimmed, because the disk has no room for a merge.
     pub fn is_trimming(&self) -> bool {
         !self.to_trim.is_empty()
+    }
+
+    /// Begins to merge the run `target` with all newer ones, unless another merge is in progress.
+    pub fn begin_into(&mut self, target: u64, tree: &Tree, disk: &Disk) -> Result<(), StorageError> {
+        let snapshot = tree.snapshot();
+        let runs: Vec<_> = snapshot.newest_first().take_while(|(id, _)| *id >= target).collect();
+        if self.jobs.is_empty() && !runs.is_empty() {
+            let runs = oldest_within(&runs, disk.room_for_merge()?, tree.folder.is_new_format());
+            self.jobs.push(Job::new(runs, None, disk)?);
+        }
+        Ok(())
     }
 
     /// Begins the merge that is due, if there is one.

@@ -1,8 +1,11 @@
-//! Estimates how many bytes of the tables belong to deleted keys.
+//! Estimates how many bytes of each run belong to deleted keys.
 //!
 //! A delete does not say how large its value was, so the number of deletes says nothing about space when values differ in size.
-//! Instead, [`SAMPLES`] bytes are chosen evenly from all tables, and the key of each is looked up in the index. The share of these
+//! Instead, some bytes are chosen evenly from each run, and the key of each is looked up in the index. The share of these
 //! keys that are deleted is about the share of the bytes. Nothing is stored for this, so it works after a restart too.
+//!
+//! A run is judged against the cost of its own merge, which takes only the newer runs too. So short-lived data gives its space
+//! back as soon beside a terabyte of cold data as without it.
 //!
 //! Caveat: values that were overwritten, and not deleted, don't count. The writes that replace them bring merges by themselves.
 
@@ -11,23 +14,29 @@ use std::time::Duration;
 
 use super::blobs::PREFIX_BYTES;
 use super::format::Wanted;
+use super::plan::{WIDTH, Waste, runs_worth_a_merge};
+use super::run::Run;
 use super::snapshot::{BLOBS, Snapshot};
-use super::table::Table;
+use super::table::spread;
 use crate::types::time::Mono;
 
-const SAMPLES: usize = 128;
-/// All runs are merged when deletes hide this many samples. So about eight bytes are rewritten for each that becomes free.
-const WORTH_A_MERGE: usize = SAMPLES / 8;
-/// The deletes in the commit log become a table ahead of time when they hide this many samples.
-const WORTH_A_TABLE: usize = SAMPLES / 32;
-/// New samples cost some hundred small reads. So after an estimate that has found little, the next one waits for this time, and
-/// one more second for each GiB of the tables.
+/// A run gets this many samples if it is all that its merge would rewrite, and otherwise its share of them.
+const SAMPLES: u64 = 128;
+/// Runs are merged if at most this many of their bytes come to one that is freed.
+const COST_TIMES: u64 = 8;
+/// The same when nothing was flushed for [`QUIET`]. No later merge would free the space then, and the disk has little else to do.
+const COST_TIMES_QUIET: u64 = 32;
+const QUIET: Duration = Duration::from_mins(1);
+/// New samples cost some hundred small reads. So the next estimate waits for this time, and one more second for each GiB of the tables.
 const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 
 /// The key of a byte that was chosen.
 struct Sample {
     run: u64,
     key: Vec<u8>,
+    /// How many bytes of the run it stands for.
+    bytes: u64,
 }
 
 /// The samples of one engine.
@@ -36,23 +45,27 @@ pub(super) struct Garbage {
     /// The tables from which the samples were taken. This must not keep their files.
     of: Weak<Snapshot>,
     samples: Vec<Sample>,
-    /// Whether [`Garbage::is_worth_a_merge`] has looked at these samples.
-    is_judged: bool,
+    /// The cost that [`Garbage::run_to_merge`] has allowed when it looked at these samples.
+    judged_by: Option<u64>,
     next_at: Mono,
+    /// The number of flushes and drops, and when it was first seen.
+    changes: u64,
+    changed_at: Mono,
 }
 
 impl Garbage {
     /// Takes new samples if the tables have changed. Returns false if it is too early for that.
-    fn follow(&mut self, snapshot: &Arc<Snapshot>, now: Mono) -> bool {
+    fn follow(&mut self, snapshot: &Arc<Snapshot>, unit: u64, now: Mono) -> bool {
         if self.of.as_ptr() == Arc::as_ptr(snapshot) {
             return true;
         }
         if now < self.next_at {
             return false;
         }
-        let next_at = now + PAUSE + Duration::from_secs(snapshot.file_bytes() >> 30);
-        *self =
-            Garbage { of: Arc::downgrade(snapshot), samples: sample(snapshot), is_judged: false, next_at };
+        self.next_at = now + PAUSE_MAX.min(PAUSE + Duration::from_secs(snapshot.file_bytes() >> 30));
+        self.of = Arc::downgrade(snapshot);
+        self.samples = sample(snapshot, unit);
+        self.judged_by = None;
         true
     }
 
@@ -60,46 +73,84 @@ impl Garbage {
     pub fn is_worth_a_table(
         &mut self,
         snapshot: &Arc<Snapshot>,
+        unit: u64,
         now: Mono,
         is_deleted: &dyn Fn(&[u8]) -> bool,
     ) -> bool {
-        self.follow(snapshot, now)
-            && self.samples.iter().filter(|sample| is_deleted(&sample.key)).count() >= WORTH_A_TABLE
-    }
-
-    /// Whether a merge of all runs would free enough space. Blobs need no merge for that.
-    pub fn is_worth_a_merge(&mut self, snapshot: &Arc<Snapshot>, now: Mono) -> bool {
-        if !self.follow(snapshot, now) || std::mem::replace(&mut self.is_judged, true) {
+        if !self.follow(snapshot, unit, now) {
             return false;
         }
-        let is_hidden = |Sample { run, key }: &&Sample| {
-            *run != BLOBS
-                && matches!(snapshot.find(&Wanted::new(key)), Ok(Some((newer, item))) if newer > *run && item.is_delete())
+        let hidden = self.samples.iter().filter(|sample| is_deleted(&sample.key));
+        let bytes: u64 = hidden.map(|sample| sample.bytes).sum();
+        bytes >= (snapshot.file_bytes() / COST_TIMES_QUIET).clamp(1, unit)
+    }
+
+    /// The run that is worth a merge with all newer ones for the space that this frees. Blobs need no merge for that.
+    pub fn run_to_merge(
+        &mut self,
+        snapshot: &Arc<Snapshot>,
+        unit: u64,
+        now: Mono,
+        changes: u64,
+    ) -> Option<u64> {
+        if std::mem::replace(&mut self.changes, changes) != changes {
+            self.changed_at = now;
+        }
+        let times = if now >= self.changed_at + QUIET { COST_TIMES_QUIET } else { COST_TIMES };
+        let cut_off = |run: &Run| run.file_bytes.saturating_sub(run.size.bytes);
+        let may_have_any = snapshot.newest_first().any(|(_, run)| run.size.deletes > 0 || cut_off(run) > 0);
+        if !may_have_any || !self.follow(snapshot, unit, now) || self.judged_by.replace(times) == Some(times)
+        {
+            return None;
+        }
+        let is_hidden = |Sample { run, key, .. }: &&Sample| matches!(snapshot.find(&Wanted::new(key)), Ok(Some((newer, item))) if newer > *run && item.is_delete());
+        let waste = |(id, run): (u64, &Run)| {
+            let hidden = self.samples.iter().filter(|sample| sample.run == id).filter(is_hidden);
+            Waste {
+                file_bytes: run.file_bytes,
+                dead_bytes: cut_off(run) + hidden.map(|sample| sample.bytes).sum::<u64>(),
+            }
         };
-        self.samples.iter().filter(is_hidden).count() >= WORTH_A_MERGE
+        let runs: Vec<Waste> = snapshot.newest_first().map(waste).collect();
+        let count = runs_worth_a_merge(&runs, least_cost(snapshot, unit), times)?;
+        snapshot.newest_first().nth(count - 1).map(|(id, _)| id)
     }
 }
 
-/// Chooses the samples. Those of a damaged index are left out.
-fn sample(snapshot: &Snapshot) -> Vec<Sample> {
-    /// 2^64 divided by the golden ratio. Its multiples are spread evenly, but without a period. With equal distances, all samples
-    /// could fall on the same keyspace in each partition.
-    const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-    let length = |table: &Table| table.blocks().end - table.blocks().start;
-    let all_bytes: u64 = snapshot.tables().map(|(_, table)| length(table)).sum();
-    let position =
-        |number: u64| ((u128::from(number.wrapping_mul(STEP)) * u128::from(all_bytes)) >> 64) as u64;
-    let positions: Vec<u64> = (1..=SAMPLES as u64).map(position).collect();
+/// A smaller merge counts as one of this many bytes, because it takes as many syncs.
+fn least_cost(snapshot: &Snapshot, unit: u64) -> u64 {
+    snapshot.file_bytes().clamp(1, WIDTH as u64 * unit)
+}
+
+fn sample(snapshot: &Snapshot, unit: u64) -> Vec<Sample> {
+    let least_cost = least_cost(snapshot, unit);
+    let mut samples = sample_run(BLOBS, &snapshot.run(BLOBS), SAMPLES);
+    let mut cost = 0;
+    for (id, run) in snapshot.newest_first() {
+        cost += run.file_bytes;
+        samples.extend(sample_run(id, run, (SAMPLES * run.size.bytes).div_ceil(cost.max(least_cost))));
+    }
+    samples
+}
+
+/// Chooses `count` samples. Those of a damaged index are left out.
+fn sample_run(id: u64, run: &Run, count: u64) -> Vec<Sample> {
+    let all_bytes: u64 = run.tables.iter().map(|table| table.blocks().end - table.blocks().start).sum();
+    let positions: Vec<u64> = spread(0, count, all_bytes).collect();
+    let prefix = if id == BLOBS { PREFIX_BYTES } else { 0 };
     let mut samples = Vec::new();
     let mut start = 0;
-    for (run, table) in snapshot.tables() {
-        let bytes = start..start + length(table);
-        let offsets =
-            positions.iter().filter(|at| bytes.contains(at)).map(|at| table.blocks().start + at - start);
+    for table in &run.tables {
+        let blocks = table.blocks();
+        let bytes = start..start + blocks.end - blocks.start;
+        let offsets = positions.iter().filter(|at| bytes.contains(at)).map(|at| blocks.start + at - start);
         // The larger an item is, the more likely it is the one that ends its block.
         let keys = offsets.filter_map(|offset| Some(table.file.block_at(offset).ok()??.last_key));
-        let prefix = if run == BLOBS { PREFIX_BYTES } else { 0 };
-        samples.extend(keys.map(|key| Sample { run, key: key[prefix..].to_vec() }));
+        samples.extend(keys.map(|key| Sample {
+            run: id,
+            key: key[prefix..].to_vec(),
+            bytes: run.size.bytes / count,
+        }));
         start = bytes.end;
     }
     samples

@@ -13,7 +13,8 @@
 //!
 //! Invariants:
 //! 1. No other run lies between those of a merge. So a newer item is never below an older one with the same key.
-//! 2. A delete is dropped only in the oldest run, and outside of lost spans. Elsewhere it must still hide older items.
+//! 2. A delete is dropped only outside of lost spans, and if the Bloom filters show that no run below the target has its key. So the
+//!    deletes of short-lived keys don't have to wait for a merge with the cold data.
 //! 3. The ranges are disjoint. So all items of a key are merged by one thread, and in one step.
 
 use std::ops::RangeInclusive;
@@ -73,6 +74,7 @@ impl Job {
         let may_cut = tree.folder.is_new_format();
         let step = Step {
             newer: snapshot.newest_first().filter(|(id, _)| *id > into && self.runs.contains(id)).collect(),
+            into,
             target: &snapshot.run(into),
             is_oldest: snapshot.newest_first().all(|(id, _)| id >= into),
             // Older releases read a whole table into memory when they merge it.
@@ -124,6 +126,8 @@ struct Step<'a> {
     snapshot: &'a Snapshot,
     /// The newest first.
     newer: Vec<(u64, &'a Run)>,
+    /// The id of the target.
+    into: u64,
     target: &'a Run,
     is_oldest: bool,
     table_bytes: u64,
@@ -171,7 +175,7 @@ impl Step<'_> {
                     && let Some(item) = merge.next()?
                 {
                     let is_bottom = self.is_oldest && self.snapshot.lost_at(item.key()).next().is_none();
-                    let is_kept = !(is_bottom && item.is_delete());
+                    let is_kept = !item.is_delete() || self.snapshot.may_have_below(self.into, item.key());
                     bytes += if is_kept { item.bytes() } else { 0 };
                     if bytes >= self.table_bytes
                         || merge.read_bytes >= READ_TIMES * self.table_bytes

@@ -61,10 +61,10 @@ mod tree;
 mod trim;
 mod upkeep;
 
-use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -79,14 +79,14 @@ use self::plan::Reason;
 use self::room::Disk;
 use self::rows::{ROW_CACHE_PART, Rows};
 use self::snapshot::BLOBS;
-use self::table::{Bounds, Table};
+use self::table::Table;
 use self::threads::THREADS_MAX;
 use self::tree::Tree;
-use super::engine::{CompactionStep, DiskEngine, Engine, Entry, KeysIn};
+use super::engine::{CompactionStep, DiskEngine, Engine, Entry, KeysIn, VisitEntry};
 use super::space::{AMPLE_BYTES, Allowance};
-use super::span::Span;
+use super::span::{Bounds, Span};
 use super::upkeep::{LostRange, Upkeep};
-use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, Visit, is_empty_range};
+use super::{Batch, DeferredPeek, Peeked, PreparedTable, Reach, StorageError, is_empty_range};
 use crate::types::disk::DiskSpace;
 use crate::types::time::Mono;
 
@@ -169,19 +169,19 @@ impl Lsm {
         self
     }
 
-    fn scan(&self, bounds: Bounds<'_>, walk: Walk, visit: Visit<'_>) -> Result<(), StorageError> {
-        if !is_empty_range(bounds.0, bounds.1)
-            && let Some(span) = self.tree.snapshot().scan(bounds, walk, &self.companions, visit)?
-        {
-            *self.in_the_way.lock() = Some(span);
-        }
-        Ok(())
-    }
-
     fn may_defer_reads(&self) -> bool {
         let bytes = self.file_bytes();
         bytes / DEFERRING_TIMES >= self.cache_bytes
             && self.disk.has_room_for_extras_of(bytes.min(KEPT_BYTES_MAX))
+    }
+
+    /// Begins a merge if it would free enough space of deleted keys, and returns whether it would.
+    fn begin_to_free(&self, now: Mono, changes: u64) -> Result<bool, StorageError> {
+        let target = self.garbage.lock().run_to_merge(&self.tree.snapshot(), self.disk.unit, now, changes);
+        if let Some(target) = target {
+            self.compaction.lock().begin_into(target, &self.tree, &self.disk)?;
+        }
+        Ok(target.is_some())
     }
 
     /// Helps the compaction if runs come faster than it merges them, with one step for each run that is too many. So writes become
@@ -296,22 +296,18 @@ impl Engine for Lsm {
 
     fn read_range(
         &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
+        bounds: Bounds<'_>,
         reverse: bool,
-        visit: Visit<'_>,
+        reach: Reach,
+        visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
-        self.scan((from, to), Walk { reverse, is_cache_only: false }, visit)
-    }
-
-    fn read_cached_range(
-        &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        reverse: bool,
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        self.scan((from, to), Walk { reverse, is_cache_only: true }, visit)
+        let walk = Walk { reverse, is_cache_only: reach == Reach::Memory };
+        if !is_empty_range(bounds.0, bounds.1)
+            && let Some(span) = self.tree.snapshot().scan(bounds, walk, &self.companions, visit)?
+        {
+            *self.in_the_way.lock() = Some(span);
+        }
+        Ok(())
     }
 
     fn write_table(&self, puts: &Batch) -> Option<PreparedTable> {
@@ -405,19 +401,24 @@ impl DiskEngine for Lsm {
         };
         let has_new_companions = self.companions.step(&self.tree.snapshot().files_newest_first(), &self.disk);
         let mut compaction = self.compaction.lock();
-        compaction.in_the_way = self.in_the_way.lock().take();
+        if let Some(span) = self.in_the_way.lock().take() {
+            compaction.in_the_way = Some(span);
+        }
         let changes = self.changes.load(Ordering::Acquire);
         let blobs =
             self.collector.lock().step(&self.tree, &self.disk, now, changes, last_reason == Reason::Room)?;
         let merged = compaction.step(&self.tree, &self.disk, last_reason);
         drop(compaction);
+        if matches!(merged, Ok(CompactionStep::Compacted(..))) {
+            let files = self.tree.snapshot().tables().map(|(_, table)| table.id()).collect();
+            self.tree.folder.retain_cached(&files);
+        }
         match merged {
             Ok(CompactionStep::Idle) | Err(StorageError::Full) if blobs != CompactionStep::Idle => Ok(blobs),
             Ok(CompactionStep::Idle)
-                if last_reason >= Reason::Deletes
-                    && self.garbage.lock().is_worth_a_merge(&self.tree.snapshot(), now) =>
+                if last_reason >= Reason::Deletes && self.begin_to_free(now, changes)? =>
             {
-                self.compact_anyway().map(|()| CompactionStep::More)
+                Ok(CompactionStep::More)
             }
             Ok(CompactionStep::Idle) if has_new_companions => Ok(CompactionStep::More),
             merged => merged,
@@ -425,7 +426,11 @@ impl DiskEngine for Lsm {
     }
 
     fn wants_deletes(&self, now: Mono, is_deleted: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.garbage.lock().is_worth_a_table(&self.tree.snapshot(), now, is_deleted)
+        self.garbage.lock().is_worth_a_table(&self.tree.snapshot(), self.disk.unit, now, is_deleted)
+    }
+
+    fn overdue(&self, now: Mono) -> Duration {
+        self.collector.lock().overdue(now)
     }
 
     fn compact_anyway(&self) -> Result<(), StorageError> {

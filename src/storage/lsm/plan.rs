@@ -9,8 +9,8 @@
 //! 3. Otherwise it takes as many as it can, so that none is more than a quarter of the result.
 //! 4. A long merge gives way to a merge of newer runs that has at most a quarter of its size. If it would take more than [`CROWD`]
 //!    runs, it does so before it begins. Its runs stay until its end, so writes could otherwise wait for all of its long steps.
-//! 5. All runs are merged when their deletes are a quarter as many as the items of the oldest, or when an eighth of the files was cut
-//!    off. Fewer deletes of large values are found by `garbage.rs`.
+//! 5. All runs are merged when the newer ones have more deletes than values, by a quarter of the items of the oldest, or when an eighth
+//!    of the files was cut off. Otherwise the newest runs are merged for the space of deleted keys, as far down as that pays.
 //! 6. On a full disk all runs are merged.
 //! 7. The size of a run's tables, and so their number, grows with the square root of the run's size. Each range
 //!    of a merge (`ranges.rs`) may end with a smaller table.
@@ -100,6 +100,27 @@ pub(super) fn most_runs(all_bytes: u64, unit: u64) -> usize {
     3 * WIDTH + 6 * (all_bytes / unit / (2 * WIDTH as u64)).max(1).ilog(GROWTH) as usize
 }
 
+/// What `garbage.rs` estimates of one run.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Waste {
+    pub file_bytes: u64,
+    /// What a merge with all newer runs would free.
+    pub dead_bytes: u64,
+}
+
+/// How many of the `runs`, of which the newest is first, are merged to free space. At most `times` of their bytes may come to each
+/// dead one, and they count as at least `least_cost` bytes. An older run joins only if it pays for itself. Otherwise short-lived
+/// keys would get among cold ones, where their space is far more expensive to free.
+pub(super) fn runs_worth_a_merge(runs: &[Waste], least_cost: u64, times: u64) -> Option<usize> {
+    let gain = |count: usize| {
+        let dead: u64 = runs[..count].iter().map(|run| run.dead_bytes).sum();
+        let cost: u64 = runs[..count].iter().map(|run| run.file_bytes).sum();
+        Some(((times * dead).checked_sub(cost.max(least_cost))?, count))
+    };
+    // Of two merges with the same gain, the last in this order is chosen, which is the smaller.
+    (1..=runs.len()).rev().filter_map(gain).max_by_key(|(gain, _)| *gain).map(|(_, count)| count)
+}
+
 impl Shape {
     /// How many of the newest runs are merged next. Reasons after `last_reason` don't count.
     pub fn choose(&self, last_reason: Reason) -> Option<usize> {
@@ -127,9 +148,11 @@ impl Shape {
         let (oldest, newer) = self.runs.split_last()?;
         let newer: Size = newer.iter().copied().sum();
         let cut_off = self.file_bytes.saturating_sub(oldest.bytes + newer.bytes);
+        // The other deletes may all be meant for the values of the newer runs.
+        let surplus = (2 * newer.deletes).saturating_sub(newer.items);
         if self.runs.len() >= WIDTH && 2 * newer.raw_bytes >= oldest.raw_bytes {
             Some(Reason::Size)
-        } else if 4 * newer.deletes >= oldest.items.max(1) || 8 * cut_off > self.file_bytes {
+        } else if 4 * surplus >= oldest.items.max(1) || 8 * cut_off > self.file_bytes {
             Some(Reason::Deletes)
         } else {
             (self.runs.len() > 1 || cut_off > 0).then_some(Reason::Room)
@@ -182,12 +205,27 @@ mod tests {
     #[test]
     fn deletes_cut_files_and_a_full_disk_merge_all_runs() {
         let mut two = shape(&[1, 400]);
-        two.runs[0].deletes = 99_999;
+        (two.runs[0].items, two.runs[0].deletes) = (200_001, 150_000);
         assert_eq!((two.choose(Reason::Deletes), two.choose(Reason::Room)), (None, Some(2)));
-        two.runs[0].deletes = 100_000;
+        two.runs[0].items = 200_000;
         assert_eq!((two.choose(Reason::Size), two.choose(Reason::Deletes)), (None, Some(2)));
         assert_eq!(shape(&[400]).choose(Reason::Room), None);
         assert_eq!(Shape { file_bytes: 500, ..shape(&[400]) }.choose(Reason::Deletes), Some(1));
+    }
+
+    #[test]
+    fn a_merge_for_space_goes_as_far_down_as_it_pays() {
+        for (runs, expected) in [
+            (&[(1, 0), (100, 50), (100_000, 0)][..], Some(2)),
+            (&[(1, 0), (100, 50), (200, 0)], Some(2)),
+            (&[(1, 0), (100, 50), (200, 30)], Some(3)),
+            (&[(1, 0), (100, 10), (200, 20)], None),
+            (&[(1, 0), (2, 2), (100_000, 0)], None),
+        ] {
+            let waste = |&(file_bytes, dead_bytes): &(u64, u64)| Waste { file_bytes, dead_bytes };
+            let runs: Vec<Waste> = runs.iter().map(waste).collect();
+            assert_eq!(runs_worth_a_merge(&runs, 64, 8), expected, "{runs:?}");
+        }
     }
 
     #[test]

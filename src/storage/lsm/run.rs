@@ -6,9 +6,9 @@ use std::ops::{Bound, Range};
 use super::fences::Fences;
 use super::format::{Item, Items, Walk, Wanted};
 use super::plan::Size;
-use super::table::{Bounds, Table};
+use super::table::Table;
 use crate::storage::StorageError;
-use crate::storage::span::Span;
+use crate::storage::span::{Bounds, Span};
 
 #[derive(Default)]
 pub(super) struct Run {

@@ -8,12 +8,15 @@ use super::companions::Companions;
 use super::format::{Content, Item, TableFile, Walk, Wanted};
 use super::merge::Merge;
 use super::run::Run;
-use super::table::{Bounds, Table};
-use crate::storage::span::Span;
-use crate::storage::{Peeked, StorageError, Visit, schema};
+use super::table::Table;
+use crate::storage::engine::VisitEntry;
+use crate::storage::span::{Bounds, Span};
+use crate::storage::{Peeked, StorageError, schema};
 
 /// To skip this many deletes takes a scan about half a millisecond.
 pub(super) const DELETES_IN_THE_WAY: usize = 1_024;
+/// Each value among the deletes makes up for this many, because their merge would have to rewrite it.
+const DELETES_PER_VALUE: usize = 4;
 /// The id of the run of large values (`blobs.rs`).
 pub(super) const BLOBS: u64 = 0;
 
@@ -59,6 +62,15 @@ impl Snapshot {
             }
         }
         Ok(None)
+    }
+
+    /// Whether a delete of `key` in the run `id` may hide something: an item of an older run, or of a lost block. This asks only
+    /// the Bloom filters. If one can't be read, the answer is yes.
+    pub fn may_have_below(&self, id: u64, key: &[u8]) -> bool {
+        let older = self.newest_first().filter(|(older, _)| *older < id);
+        let mut tables = older.filter_map(|(_, run)| run.table_for(key));
+        self.lost_at(key).next().is_some()
+            || tables.any(|table| table.file.may_have(&Wanted::new(key)) != Ok(false))
     }
 
     pub fn get(&self, wanted: &Wanted<'_>) -> Result<Option<Vec<u8>>, StorageError> {
@@ -143,15 +155,15 @@ impl Snapshot {
         Ok(Merge::new(rows.into_iter(), walk.reverse))
     }
 
-    /// Calls `visit` with each key and its newest value between the bounds, until it returns false. If the scan had to skip
-    /// [`DELETES_IN_THE_WAY`] deletes in a row, it returns their span, so that a compaction can remove them. A scan that may use only
+    /// Calls `visit` with each key and its newest value or delete between the bounds, until it returns false. If the scan had to skip
+    /// [`DELETES_IN_THE_WAY`] deletes with few values among them, it returns their span, so that a compaction can remove them. A scan that may use only
     /// the caches fails as [`StorageError::NotCached`] after so many deletes.
     pub fn scan(
         &self,
         bounds: Bounds<'_>,
         walk: Walk,
         companions: &Companions,
-        visit: Visit<'_>,
+        visit: VisitEntry<'_>,
     ) -> Result<Option<Span>, StorageError> {
         let Walk { reverse, is_cache_only } = walk;
         let lost = self.lost.iter().filter_map(|lost| lost.span.within(bounds));
@@ -171,9 +183,14 @@ impl Snapshot {
                 None if edge.is_some() => return Err(StorageError::Lost),
                 None => break,
             };
-            match self.with_value(&item, is_cache_only, |value| visit(item.key(), value))? {
-                Some(true) => skipped = None,
+            match self.with_value(&item, is_cache_only, |value| visit(item.key(), Some(value)))? {
+                Some(true) => {
+                    let rest =
+                        |(first, count): (Item, usize)| Some((first, count.checked_sub(DELETES_PER_VALUE)?));
+                    skipped = skipped.and_then(rest);
+                }
                 Some(false) => break,
+                None if !visit(item.key(), None) => break,
                 None => {
                     let (first, count) = skipped.get_or_insert_with(|| (item.clone(), 0));
                     *count += 1;

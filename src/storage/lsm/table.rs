@@ -3,15 +3,13 @@
 //! It begins as the whole file. A merge or a drop then cuts keys off by a change of the manifest alone, as with the virtual
 //! tables of Pebble. The file is deleted with its last table.
 
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::format::{Folder, Item, Items, Kind, TableFile, Walk};
 use super::plan::Size;
 use crate::storage::StorageError;
-use crate::storage::span::{Span, successor};
-
-pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+use crate::storage::span::{Bounds, Span, successor};
 
 /// A clone is cheap.
 #[derive(Clone)]
@@ -132,4 +130,13 @@ pub(super) fn span_of<'a>(tables: impl IntoIterator<Item = &'a Table>) -> Span {
     let mut spans = tables.into_iter().map(|table| &table.span);
     let first = spans.next().expect("the caller has found a table");
     Span { from: first.from.clone(), to: spans.last().unwrap_or(first).to.clone() }
+}
+
+/// Chooses `count` samples of the `length` bytes of some tables. Another `first` gives other ones.
+pub(super) fn spread(first: u64, count: u64, length: u64) -> impl Iterator<Item = u64> {
+    /// 2^64 divided by the golden ratio. Its multiples are spread evenly, but without a period. With equal distances, all samples
+    /// could fall on the same keyspace in each partition.
+    const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+    let fraction = move |number: u64| first.wrapping_add(number).wrapping_mul(STEP);
+    (1..=count).map(move |number| ((u128::from(fraction(number)) * u128::from(length)) >> 64) as u64)
 }

@@ -1,9 +1,11 @@
 //! Tests of the engine alone, with tables so small that a few thousand writes make many runs.
 
+mod churn;
 mod companions;
 mod damage;
 mod faults;
 mod faulty_disk;
+mod gaps;
 mod ingest;
 mod parallel;
 mod reach;
@@ -11,7 +13,7 @@ mod size;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -27,6 +29,12 @@ type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn open(dir: &Path) -> Result<Lsm, StorageError> {
     open_as_it_is(dir).inspect(Lsm::allow_new_format)
+}
+
+/// It is in memory if possible, because the syncs of thousands of tables would take minutes.
+fn memory_folder() -> tempfile::TempDir {
+    let make = |parent: &Path| tempfile::tempdir_in(parent.canonicalize()?);
+    make(Path::new("/dev/shm")).or_else(|_| make(&std::env::temp_dir())).expect("a directory")
 }
 
 fn size(engine: &Lsm) -> Size {
@@ -95,18 +103,22 @@ fn scan(
     to: Bound<&[u8]>,
     reverse: bool,
 ) -> Result<Vec<KeyValue>, StorageError> {
-    let mut found = Vec::new();
-    engine.read_range(from, to, reverse, &mut |key, value| {
-        found.push((key.to_vec(), value.to_vec()));
-        true
-    })?;
-    Ok(found)
+    scan_within(engine, (from, to), reverse, Reach::Disk)
 }
 
-fn scan_cached(engine: &Lsm, (from, to): Bounds<'_>, reverse: bool) -> Result<Vec<KeyValue>, StorageError> {
+fn scan_cached(engine: &Lsm, bounds: Bounds<'_>, reverse: bool) -> Result<Vec<KeyValue>, StorageError> {
+    scan_within(engine, bounds, reverse, Reach::Memory)
+}
+
+fn scan_within(
+    engine: &Lsm,
+    bounds: Bounds<'_>,
+    reverse: bool,
+    reach: Reach,
+) -> Result<Vec<KeyValue>, StorageError> {
     let mut found = Vec::new();
-    engine.read_cached_range(from, to, reverse, &mut |key, value| {
-        found.push((key.to_vec(), value.to_vec()));
+    engine.read_range(bounds, reverse, reach, &mut |key, value| {
+        found.extend(value.map(|value| (key.to_vec(), value.to_vec())));
         true
     })?;
     Ok(found)
@@ -212,6 +224,19 @@ fn follow_model(seed: u64, rounds: usize, threads: usize) {
                 // This flush is large enough for several threads, and it makes the merge fall behind the writes.
                 engine.compact_anyway().expect("begun");
                 add(&engine, &mut model, values((first % 3..KEYS).step_by(3), round as u8));
+            }
+            9 | 10 => {
+                // Some of these deletes hide values of older runs, and the others are dropped on their way down.
+                add(&engine, &mut model, (first..=last.min(first + 100)).map(|number| (number, None)));
+                let target = engine
+                    .tree
+                    .snapshot()
+                    .newest_first()
+                    .take(random.random_range(2..6))
+                    .last()
+                    .map(|(id, _)| id);
+                let target = target.expect("a run was just added");
+                engine.compaction.lock().begin_into(target, &engine.tree, &engine.disk).expect("begun");
             }
             7..25 => {
                 let write = |_| {

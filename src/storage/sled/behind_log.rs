@@ -1,12 +1,12 @@
 //! `sled` as the engine behind the commit log.
 
-use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
 use super::large::INLINE_BYTES_MAX;
 use super::{SledStorage, check_key};
-use crate::storage::engine::{Engine, Entry};
-use crate::storage::{Batch, Storage as _, StorageError, Visit};
+use crate::storage::engine::{Engine, Entry, VisitEntry};
+use crate::storage::span::Bounds;
+use crate::storage::{Batch, Reach, Storage as _, StorageError};
 use crate::types::disk::DiskSpace;
 
 impl Engine for SledStorage {
@@ -20,12 +20,15 @@ impl Engine for SledStorage {
 
     fn read_range(
         &self,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
+        (from, to): Bounds<'_>,
         reverse: bool,
-        visit: Visit<'_>,
+        reach: Reach,
+        visit: VisitEntry<'_>,
     ) -> Result<(), StorageError> {
-        self.scan(from, to, reverse, visit)
+        match reach {
+            Reach::Memory => Err(StorageError::NotCached),
+            Reach::Disk => self.scan(from, to, reverse, &mut |key, value| visit(key, Some(value))),
+        }
     }
 
     fn check(&self, batch: &Batch) -> Result<(), StorageError> {

@@ -64,6 +64,10 @@ impl BlockCache {
         self.blocks.insert(id, block);
     }
 
+    pub fn retain_files(&self, is_kept: impl Fn(u64) -> bool) {
+        self.blocks.retain(|id, _| is_kept(id.file));
+    }
+
     /// Whether the caller may keep a block of this size by itself. If so, it must call [`BlockCache::unpin`] in the end.
     pub fn pin(&self, bytes: u64) -> bool {
         let mut pinned = self.pinned.lock();

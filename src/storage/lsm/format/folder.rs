@@ -1,6 +1,6 @@
 //! What the files of one engine share: their folder, the caches, the counter of ids, and the list of damaged ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -63,6 +63,17 @@ impl Folder {
 
     pub fn is_new_format(&self) -> bool {
         self.is_new_format.load(Ordering::Acquire)
+    }
+
+    /// Drops the cached blocks of all files but these and their companions. Otherwise the blocks of deleted files would slowly
+    /// fill the whole cache, however little data there is.
+    pub fn retain_cached(&self, ids: &HashSet<u64>) {
+        self.blocks.retain_files(|id| ids.contains(&(id & !COMPANION_BIT)));
+    }
+
+    #[cfg(test)]
+    pub fn cached_bytes(&self) -> u64 {
+        self.blocks.cached_bytes()
     }
 
     pub(super) fn path_of(&self, id: u64) -> PathBuf {

@@ -18,7 +18,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use rustix::io::Errno;
-use tempfile::TempDir;
 
 use super::faulty_disk::{Fault, FaultyDisk, Plan};
 use super::*;
@@ -44,6 +43,8 @@ enum Step {
     /// One step of a merge.
     MergeOnce,
     Merge,
+    /// Merges the two newest runs. That drops the deletes whose keys no older run has.
+    MergeNewest,
     /// Drops so many spans that the manifest needs a checkpoint.
     DropSpans,
     /// Adds a table of new keys past the log.
@@ -63,6 +64,7 @@ const WORKLOAD: &[&[Step]] = &[
 const WORKLOAD_OF_RANGES: &[&[Step]] = &[
     &[NewFormat, Wide, Flush, Wide, Flush, BeginMerge, Wide, Flush, MergeOnce, Small, Commit, Kill],
     &[NewFormat, BeginMerge, Wide, Flush, Merge, Small, Commit],
+    &[Small, Flush, Small, Small, Flush, MergeNewest, Small, Commit],
 ];
 /// The last write goes to a segment that the process before may have made.
 const AFTER_A_KILL: &[Step] = &[Small, Flush, Small, Commit];
@@ -186,6 +188,14 @@ impl Client {
                 storage.engine().compact_anyway()?;
                 while storage.engine().compact(Mono(0), u64::MAX)? != CompactionStep::Idle {}
             }
+            MergeNewest => {
+                let engine = storage.engine();
+                let target = engine.tree.snapshot().newest_first().nth(1).map(|(id, _)| id);
+                if let Some(target) = target {
+                    engine.compaction.lock().begin_into(target, &engine.tree, &engine.disk)?;
+                }
+                while engine.compact(Mono(0), u64::MAX)? != CompactionStep::Idle {}
+            }
             DropSpans => self.drop_spans(storage)?,
             Ingest => self.ingest(storage)?,
             NewFormat => {
@@ -200,7 +210,7 @@ impl Client {
 
     /// Starts on a copy of what a power cut leaves. The next batch may be followed by leftovers in the log, which must not show.
     fn check_power_cut(mut self, disk: &RefCell<FaultyDisk>, dir: &Path, chance: f64) -> Result<(), Failure> {
-        let copy = folder();
+        let copy = memory_folder();
         disk.borrow_mut().copy_after_power_cut(dir, copy.path(), chance).expect("copied");
         self.run(&[Small, Commit, Kill, Commit], copy.path())
     }
@@ -219,12 +229,6 @@ enum Failure {
     LostWrites,
     #[error("the storage never had this content")]
     UnknownState,
-}
-
-/// It is in memory if possible, because the syncs of thousands of tables would take minutes.
-fn folder() -> TempDir {
-    let make = |parent: &Path| tempfile::tempdir_in(parent.canonicalize()?);
-    make(Path::new("/dev/shm")).or_else(|_| make(&std::env::temp_dir())).expect("a directory")
 }
 
 fn trial(plan: Plan, threads: usize, disk: &RefCell<FaultyDisk>, dir: &Path) -> Result<(), Failure> {
@@ -274,7 +278,7 @@ fn trial(plan: Plan, threads: usize, disk: &RefCell<FaultyDisk>, dir: &Path) -> 
 
 /// Returns the operation that went wrong; `None` if the workload has too few.
 fn run_plan(plan: Plan, threads: usize) -> Option<Result<String, String>> {
-    let dir = folder();
+    let dir = memory_folder();
     let disk = FaultyDisk::mount(dir.path(), plan);
     let result = trial(plan, threads, &disk, dir.path());
     let hit = disk.borrow().hit.clone();
@@ -342,15 +346,17 @@ fn a_fault_among_several_ranges_loses_nothing() {
 
 #[test]
 fn the_workload_of_ranges_writes_several_in_a_step() {
-    let dir = folder();
+    let dir = memory_folder();
     let mut client = Client::new(8, 3);
     let mut running = None;
+    let mut last = Kill;
     for step in WORKLOAD_OF_RANGES.concat() {
         let before = running.as_ref().map_or(Vec::new(), |storage: &Logged<Lsm>| ids(storage.engine()));
         client.step(step, dir.path(), &mut running).expect("no fault is planted");
-        if matches!(step, Flush | MergeOnce) {
+        if step == MergeOnce || (step == Flush && last == Wide) {
             assert!(new_tables(running.as_ref().expect("it runs").engine(), &before) > 1);
         }
+        last = step;
     }
 }
 

@@ -4,12 +4,12 @@ use super::*;
 use crate::storage::Storage as _;
 use crate::storage::commit_log::{FlushStep, Logged};
 
-fn open_logged(dir: &Path) -> Logged<Lsm> {
+pub(super) fn open_logged(dir: &Path) -> Logged<Lsm> {
     Logged::open_with(Box::new(open(dir).expect("opened")), dir.join("log"), 100_000..=100_000)
         .expect("opened")
 }
 
-fn flush(storage: &Logged<Lsm>) {
+pub(super) fn flush(storage: &Logged<Lsm>) {
     storage.freeze_now().expect("frozen");
     while storage.flush().expect("a step") == FlushStep::More {}
 }

@@ -30,11 +30,11 @@ fn a_scan_finds_its_first_keys_from_each_key_in_both_directions() {
         ];
         for ((from, to), expected) in [before, after].into_iter().zip(expected) {
             let mut found = Vec::new();
-            let visit = &mut |key: &[u8], _: &[u8]| {
+            let visit = &mut |key: &[u8], _: Option<&[u8]>| {
                 found.push(key.to_vec());
                 found.len() < 3
             };
-            engine.read_range(from, to, from == Bound::Unbounded, visit).expect("read");
+            engine.read_range((from, to), from == Bound::Unbounded, Reach::Disk, visit).expect("read");
             assert_eq!(found, expected, "at {number}");
         }
     }
