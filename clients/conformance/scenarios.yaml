@@ -313,14 +313,12 @@
 - name: an empty page of an index does not end a query
   policies: [lww]
   steps:
-    - {create_index: {index: by_n, field: n, number: true}}
-    # An expired value stays in the index until it is purged. These are more than a page with this limit examines.
-    # They are also more than the 1 024 that a node skips in one listing, which it does once they have been expired for a moment.
-    - {fill_expired: {count: 1100, value: '{"n": 1}'}}
-    - {put: {key: live, value: '{"n": [2, 3]}'}}
+    - {create_index: {index: by_n, field: n}}
+    # The index can't tell these terms apart, and they are more than a page with this limit examines.
+    - {fill_long_terms: {count: 40}, as: last}
     - {built: {}}
-    - {query_pages: {index: by_n, limit: 1}, is: {rows: [{term: "2"}], pages: {above: 1}}}
-    - {query: {index: by_n, limit: 1}, is: {rows: [{term: "2"}]}}
+    - {query_pages: {index: by_n, eq: $last.term, limit: 1}, is: {rows: [{}], pages: {above: 1}}}
+    - {query: {index: by_n, eq: $last.term, limit: 1}, is: {rows: [{}]}}
 
 - name: a query of an index goes on through another node
   policies: [lww]

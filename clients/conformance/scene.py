@@ -106,12 +106,12 @@ class Scene:
         assert loaded.returncode == 0, loaded.stderr
         return {"rows": [{"key": key, "sort": row["sort"], "values": [row["value"]]} for row in rows]}
 
-    def fill_expired(self, count: int, value: str) -> None:
-        """Writes so many keys to all replicas, with a TTL of one millisecond."""
-        rows = [{"key": f"expired:{n}", "value": value} for n in range(count)]
-        path = f"/v1/{self._keyspace}?ttl=1ms&w=all&timeout=30s"
-        for first in range(0, count, 100):
-            self._cluster.http(0, path, json.dumps(rows[first : first + 100]))
+    def fill_long_terms(self, count: int) -> Json:
+        """Writes so many keys whose terms differ only after the part that an index keeps. Returns the last term."""
+        terms = [f"{'x' * 256}{n:05}" for n in range(count)]
+        rows = [{"key": term[-5:], "value": json.dumps({"n": term})} for term in terms]
+        self._cluster.http(0, f"/v1/{self._keyspace}?w=all&timeout=30s", json.dumps(rows))
+        return {"term": terms[-1]}
 
     def changes(self, until: dict[str, list[str]]) -> Json:
         """Reads pages until their latest changes are exactly these."""

@@ -10,6 +10,7 @@
 //! - A [`read`] asks `r` replicas and merges their answers. If the answers differ, it stores the merged
 //!   version on the replicas that lack it, until `n − r + 1` replicas have it. Only then does it reply. Hence
 //!   no later read can return something older. A get and a page of a scan are both reads (see [`page`]).
+//!   An [`omission`] lets a page pass many deleted and expired rows.
 //!
 //! Both count answers with a [`tally`], which says whether the quorum is met, still possible, or impossible.
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
@@ -35,6 +36,7 @@ pub mod inquiry;
 pub mod lease;
 pub mod limiter;
 mod node_map;
+pub mod omission;
 pub mod page;
 pub mod put;
 pub mod query;

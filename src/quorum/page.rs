@@ -1,7 +1,8 @@
 //! The answer of a replica to a read: one record (or none), or a page of records.
 //!
 //! The pages of several replicas are merged only up to the last key that all of them cover. A replica whose
-//! page is full says nothing about the keys after the last one in its page.
+//! page is full says nothing about the keys after the last one in its page. Pages that have left out different dead rows
+//! are not merged at all (`omission.rs`).
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::omission::Omitted;
 use super::read::Readable;
 use crate::canary::{self, Canary};
 use crate::version::record::Record;
@@ -66,7 +68,7 @@ pub struct PageDigest(pub [u8; 16]);
 
 /// A page of records. Each key in it is a *suffix*: the part of the storage key after partition and keyspace.
 /// A clone is cheap.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecordPage {
     /// A hash of the keys and versions, if the page is the coordinator's own.
     pub digest: Option<PageDigest>,
@@ -78,6 +80,10 @@ pub struct RecordPage {
     pub more: bool,
     /// Whether the scan goes from the last key to the first.
     pub reverse: bool,
+    /// The dead rows that the page has left out. For a disputed page, those of the replica that has left out the fewest.
+    pub omitted: Omitted,
+    /// Whether the replicas have left out different rows. Then the page has no entries, and says nothing about any key.
+    pub is_disputed: bool,
 }
 
 impl RecordPage {
@@ -127,6 +133,14 @@ impl Readable for RecordPage {
         if answers.iter().all(|page| page.is_clone_of(first)) {
             return Some(first.clone());
         }
+        let least = answers.iter().map(|page| page.omitted).min_by_key(|omitted| omitted.rows)?;
+        let is_out_of_reads = answers.iter().any(|page| page.omitted.is_out_of_reads);
+        let empty =
+            RecordPage { reverse, omitted: Omitted { is_out_of_reads, ..least }, ..RecordPage::default() };
+        let differs = |page: &&RecordPage| (page.omitted.rows, page.omitted.sum) != (least.rows, least.sum);
+        if answers.iter().any(differs) {
+            return Some(RecordPage { more: true, is_disputed: true, ..empty });
+        }
         let mut by_key: BTreeMap<&Bytes, Vec<Arc<Record>>> = BTreeMap::new();
         let mut cut = false;
         for (key, record) in answers.iter().flat_map(|page| page.entries.iter()) {
@@ -145,7 +159,7 @@ impl Readable for RecordPage {
             entries.reverse();
         }
         let more = cut || answers.iter().any(|page| page.more);
-        Some(RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more, reverse })
+        Some(RecordPage { entries: Arc::new(entries), more, ..empty })
     }
 
     fn missing(&self, answer: &RecordPage) -> Option<Self::Repair> {
@@ -187,7 +201,7 @@ mod tests {
         if reverse {
             entries.reverse();
         }
-        let page = RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more, reverse };
+        let page = RecordPage { entries: Arc::new(entries), more, reverse, ..RecordPage::default() };
         assert!(page.is_in_order());
         page
     }

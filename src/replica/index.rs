@@ -6,8 +6,7 @@
 //! Invariant: a readable record that the build has passed has all its entries. A damaged one can leave entries behind, which
 //! only cost a get.
 //!
-//! An entry whose record has expired usually costs a query no get, but a local read on each replica until it is purged. A page ends after
-//! about a thousand such reads.
+//! The entry of an expired value stays until its record is purged. `live_entries.rs` leaves it out of listings.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -35,7 +34,8 @@ use crate::version::terms::{Indexed, Terms};
 
 const PREFIX_BYTES: usize = 1 + 8;
 
-fn key_of(id: IndexId, entry: &[u8]) -> Vec<u8> {
+/// The storage key of an entry.
+pub(super) fn key_of(id: IndexId, entry: &[u8]) -> Vec<u8> {
     [&[schema::INDEX_TAG][..], &id.0.to_be_bytes(), entry].concat()
 }
 
@@ -48,6 +48,9 @@ pub fn span(id: IndexId) -> Span {
 #[derive(Debug, Default)]
 pub struct Changes {
     pub writes: Vec<Write>,
+    /// The storage keys of entries whose old record may have expired. The new record can make them live again without a write of
+    /// the entry, so they must leave the spans of dead entries.
+    pub renewed: Vec<Vec<u8>>,
     pub broken_values: u64,
     pub cut_arrays: u64,
 }
@@ -64,6 +67,8 @@ struct Replacement<'a> {
     added: Vec<Indexed<'a>>,
     lost: Vec<Indexed<'a>>,
     kept: Vec<Indexed<'a>>,
+    /// Whether all old values have an expiry time.
+    may_have_expired: bool,
 }
 
 impl<'a> Replacement<'a> {
@@ -73,6 +78,7 @@ impl<'a> Replacement<'a> {
             added: new.difference(old).map(indexed).collect(),
             lost: old.difference(new).map(indexed).collect(),
             kept: old.intersection(new).map(indexed).collect(),
+            may_have_expired: false,
         }
     }
 }
@@ -90,15 +96,18 @@ impl Changes {
         entries
     }
 
-    /// Siblings that stay are parsed only if a term may be lost. Otherwise each put would pay for all of them.
+    /// Siblings that stay are parsed only if a term may be lost or renewed. Otherwise each put would pay for all of them.
     fn replace(&mut self, id: IndexId, index: &Index, key: &Key, values: &Replacement<'_>) {
         let uncounted = &mut Changes::default();
         let added = self.entries(index, key, &values.added);
         let mut lost = uncounted.entries(index, key, &values.lost);
         let puts = added.iter().filter(|entry| !lost.remove(*entry));
         self.writes.extend(puts.map(|entry| Write::Put(key_of(id, entry), Bytes::new())));
-        if !lost.is_empty() {
+        if !lost.is_empty() || values.may_have_expired {
             let kept = uncounted.entries(index, key, &values.kept);
+            if values.may_have_expired {
+                self.renewed.extend(added.union(&kept).map(|entry| key_of(id, entry)));
+            }
             self.writes.extend(lost.difference(&kept).map(|entry| Write::Delete(key_of(id, entry))));
         }
     }
@@ -129,8 +138,9 @@ pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
         if old.is_some() && canary::is_on(Canary::UpdateUnindexed) {
             continue;
         }
+        let may_have_expired = old.as_ref().is_some_and(|old| old.has_value() && old.dead_since().is_some());
         let (old, new) = (values(old), values(new));
-        let values = Replacement::new(&old, &new);
+        let values = Replacement { may_have_expired, ..Replacement::new(&old, &new) };
         for (id, index) in indexes {
             changes.replace(*id, index, &key, &values);
         }
@@ -275,17 +285,30 @@ impl ListEntries {
         storage: &dyn Storage,
         partitions: Partitions,
     ) -> Result<(Vec<Vec<u8>>, bool), Unlisted> {
+        Ok(self.read_in(storage, &self.span(storage, partitions)?)?)
+    }
+
+    /// The storage keys of the range. Fails while the index is not complete.
+    pub(super) fn span(&self, storage: &dyn Storage, partitions: Partitions) -> Result<Span, Unlisted> {
         let progress = Progress::load(storage, self.id)?;
         if !progress.is_complete(partitions) && !canary::is_on(Canary::ListedUnbuilt) {
             return Err(Unlisted::Building { done: progress.partitions, all: partitions.count() });
         }
         let from = key_of(self.id, &self.range.start).max(successor(&key_of(self.id, &[])));
-        let to = key_of(self.id, &self.range.end);
+        Ok(Span { from, to: key_of(self.id, &self.range.end) })
+    }
+
+    /// Does the same as [`ListEntries::read`] for a part of [`ListEntries::span`].
+    pub(super) fn read_in(
+        &self,
+        storage: &dyn Storage,
+        Span { from, to }: &Span,
+    ) -> Result<(Vec<Vec<u8>>, bool), StorageError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut more = false;
         if from < to {
-            storage.scan(Bound::Included(&from), Bound::Excluded(&to), self.reverse, &mut |key, _| {
+            storage.scan(Bound::Included(from), Bound::Excluded(to), self.reverse, &mut |key, _| {
                 more = entries.len() >= self.most.max(1).into() || bytes >= QUERY_LISTED_BYTES;
                 bytes += key.len();
                 entries.extend((!more).then(|| key[PREFIX_BYTES..].to_vec()));

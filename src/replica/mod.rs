@@ -13,6 +13,7 @@
 //! - [`copied`] remembers which copies have arrived lately, for coordinators of older releases.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
+//! - [`dead_spans`] remembers ranges that have only deleted and expired rows, and a [`dead_walk`] skips them.
 //! - [`requests`] remembers the outcomes of writes with a request id, so that a repeated request is applied
 //!   once. [`duplicates`] uses this to remove late copies of replaced writes.
 //! - [`scrub`] reads everything to find damaged records, at the speed that [`pace`] allows. [`quarantine`]
@@ -43,6 +44,8 @@
 pub mod annexes;
 pub mod apply;
 pub mod copied;
+pub mod dead_spans;
+pub mod dead_walk;
 pub mod duplicates;
 pub mod fetch;
 pub mod heal;

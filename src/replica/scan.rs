@@ -1,6 +1,7 @@
 //! Reads one page of this node's records in a partition.
 //!
-//! A page has tombstones too, because the coordinator needs them to merge the pages of several replicas. A
+//! A page has dead rows too, because the coordinator needs them to merge the pages of several replicas. If the coordinator allows it,
+//! they are only counted and summed (`src/quorum/omission.rs`). A
 //! damaged record makes the page fail, as it makes a get fail; the coordinator then asks another replica.
 //!
 //! The coordinator usually has the same page. It then names it by a [`PageDigest`], and the replica only compares the keys and
@@ -11,13 +12,24 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 
+use super::dead_spans::Dead;
+use super::dead_walk::SharedSpans;
 use super::stored::{self, LoadError};
+use crate::quorum::omission::{DeadBy, Omission, Omitted};
 use crate::quorum::page::PageDigest;
+use crate::storage::span::Span;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, PartitionId, TreeId};
-use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
+use crate::types::limits::{SCAN_DEAD_READS, SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::version::codec;
+use crate::version::fingerprint::RecordFingerprint;
+
+/// A dead row counts as one more read for each so many bytes, because an expired value can be large.
+const BYTES_OF_READ: usize = 1_024;
+
+/// Lets a page leave out dead rows, with the help of these spans.
+pub type Omit<'a> = Option<(Omission, &'a SharedSpans)>;
 
 /// Which records of a partition to read. The bounds are suffixes of storage keys: the parts after partition
 /// and keyspace.
@@ -92,28 +104,40 @@ impl PageHasher {
         self.0.update(lengths.as_flattened()).update(suffix).update(version);
     }
 
-    fn finish(mut self, more: bool) -> PageDigest {
+    fn finish(mut self, more: bool, omitted: Omitted) -> PageDigest {
+        if omitted.rows > 0 {
+            self.0.update(&omitted.rows.to_le_bytes()).update(&omitted.sum.to_le_bytes());
+        }
         PageDigest(self.0.update(&[more.into()]).finish())
     }
 }
 
 impl PageBytes {
-    pub fn digest(&self) -> PageDigest {
+    pub fn digest(&self, omitted: Omitted) -> PageDigest {
         let mut hasher = PageHasher::default();
         self.entries.iter().for_each(|(suffix, record)| hasher.add(suffix, record));
-        hasher.finish(self.more)
+        hasher.finish(self.more, omitted)
     }
 }
 
-/// Reads one page of records from the storage. All its entries share one allocation.
+/// Reads one page with all its records from the storage. All its entries share one allocation.
 pub fn page(storage: &dyn Storage, request: &PageRequest) -> Result<PageBytes, BadPage> {
+    page_omitting(storage, request, None).map(|(page, _)| page)
+}
+
+/// Does the same as [`page`], but may leave out dead rows.
+pub fn page_omitting(
+    storage: &dyn Storage,
+    request: &PageRequest,
+    omit: Omit<'_>,
+) -> Result<(PageBytes, Omitted), BadPage> {
     /// The first allocation has room for this many records of the size of the first record, because many pages are shorter than they may be.
     const EXPECTED_RECORDS: usize = 64;
     let expected = request.items.min(EXPECTED_RECORDS);
     let mut buffer = Vec::new();
     let mut places: Vec<(Range<usize>, usize)> = Vec::new();
     let checked: RecordIn = |key, value| stored::split(key, value).map(|(_, record)| record);
-    let more = visit_page(storage, request, checked, &mut |suffix, record| {
+    let (more, omitted) = visit_page(storage, request, omit, checked, &mut |suffix, record| {
         if places.is_empty() {
             places.reserve(expected);
             buffer.reserve((expected * (suffix.len() + record.len())).min(SCAN_PAGE_BYTES));
@@ -130,90 +154,136 @@ pub fn page(storage: &dyn Storage, request: &PageRequest) -> Result<PageBytes, B
     let buffer = Bytes::from(buffer);
     let entry =
         |(suffix, end): (Range<usize>, usize)| (buffer.slice(suffix.clone()), buffer.slice(suffix.end..end));
-    Ok(PageBytes { entries: places.into_iter().map(entry).collect(), more })
+    Ok((PageBytes { entries: places.into_iter().map(entry).collect(), more }, omitted))
 }
 
-/// The digest of the page that [`page`] would read, unless that found a wrong checksum.
-pub fn digest(storage: &dyn Storage, request: &PageRequest) -> Result<PageDigest, BadPage> {
+/// The digest of the page that [`page_omitting`] would read, unless that found a wrong checksum.
+pub fn digest(storage: &dyn Storage, request: &PageRequest, omit: Omit<'_>) -> Result<PageDigest, BadPage> {
     let mut hasher = PageHasher::default();
     let unchecked: RecordIn = |_, value| stored::unchecked_record(value);
-    let more = visit_page(storage, request, unchecked, &mut |suffix, record| hasher.add(suffix, record))?;
-    Ok(hasher.finish(more))
+    let (more, omitted) =
+        visit_page(storage, request, omit, unchecked, &mut |suffix, record| hasher.add(suffix, record))?;
+    Ok(hasher.finish(more, omitted))
 }
 
 /// Takes a storage key and its value, and returns the encoded record in that value.
 type RecordIn = for<'a> fn(&[u8], &'a [u8]) -> Result<&'a [u8], LoadError>;
 
-/// Calls `add` with the suffix and the encoded form of each record of a page. Returns whether more records follow.
-fn visit_page(
-    storage: &dyn Storage,
-    request: &PageRequest,
+/// A page while it is read.
+struct Filling<'a> {
+    prefix: &'a [u8],
     record_in: RecordIn,
-    add: &mut dyn FnMut(&[u8], &[u8]),
-) -> Result<bool, BadPage> {
-    let prefix = schema::range_prefix(request.partition, request.keyspace);
-    let full = |bound: &Bound<Vec<u8>>| match bound {
-        Bound::Included(suffix) => Bound::Included([prefix.as_slice(), suffix].concat()),
-        Bound::Excluded(suffix) => Bound::Excluded([prefix.as_slice(), suffix].concat()),
-        Bound::Unbounded => Bound::Unbounded,
-    };
-    let from = match full(&request.from) {
-        Bound::Unbounded => Bound::Included(prefix.clone()),
-        bound => bound,
-    };
-    let to = match full(&request.to) {
-        Bound::Unbounded => schema::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded),
-        bound => bound,
-    };
-    if is_empty_range(&from, &to) {
-        return Ok(false);
-    }
-    let most = request.items.clamp(1, SCAN_PAGE_ITEMS);
-    let mut more = false;
-    let mut count = 0;
-    let mut bytes = 0;
-    let mut damage = None;
-    let from = as_slice(&from);
-    let to = as_slice(&to);
-    storage.scan(from, to, request.reverse, &mut |key, value| {
-        assert!(key.starts_with(&prefix), "a page has a record of another keyspace or partition");
-        if count == most || bytes > SCAN_PAGE_BYTES {
-            more = true;
+    add: &'a mut dyn FnMut(&[u8], &[u8]),
+    /// How many more records it may get.
+    room: usize,
+    bytes: usize,
+    more: bool,
+    damage: Option<BadPage>,
+}
+
+impl Filling<'_> {
+    /// Adds the next record. Returns false if the page has ended before it.
+    fn take(&mut self, key: &[u8], value: &[u8]) -> bool {
+        assert!(key.starts_with(self.prefix), "a page has a record of another keyspace or partition");
+        if self.room == 0 {
+            self.more = true;
             return false;
         }
-        match record_in(key, value) {
+        match (self.record_in)(key, value) {
             Ok(record) => {
-                count += 1;
-                bytes += key.len() + record.len();
-                add(&key[prefix.len()..], record);
+                self.bytes += key.len() + record.len();
+                self.room = if self.bytes > SCAN_PAGE_BYTES { 0 } else { self.room - 1 };
+                (self.add)(&key[self.prefix.len()..], record);
                 true
             }
             Err(error) => {
-                damage = Some(BadPage { error, storage_key: Some(key.to_vec()) });
+                self.damage = Some(BadPage { error, storage_key: Some(key.to_vec()) });
                 false
             }
         }
-    })?;
-    damage.map_or(Ok(more), Err)
-}
-
-fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
-    match bound {
-        Bound::Included(key) => Bound::Included(key),
-        Bound::Excluded(key) => Bound::Excluded(key),
-        Bound::Unbounded => Bound::Unbounded,
     }
-}
 
-/// Whether no key can lie between the bounds. Some ordered maps panic on such bounds.
-fn is_empty_range(from: &Bound<Vec<u8>>, to: &Bound<Vec<u8>>) -> bool {
-    match (from, to) {
-        (Bound::Included(from), Bound::Included(to)) => from > to,
-        (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) => {
-            from >= to
+    /// Fills the page without its dead rows. The result does not depend on which spans are known, unless it runs out of reads.
+    fn take_live(
+        &mut self,
+        storage: &dyn Storage,
+        span: Span,
+        reverse: bool,
+        (omission, spans): (Omission, &SharedSpans),
+    ) -> Result<Omitted, StorageError> {
+        let mut walk = spans.walk(span, reverse, omission.by);
+        let mut omitted = Dead::default();
+        let mut reads = omission.reads.min(*SCAN_DEAD_READS.end());
+        let mut is_out_of_reads = false;
+        // The last record of a page only shows that there is another page. A dead row does that too, without a search for a live one.
+        let may_omit = |room: usize, reads: u64, omitted: Dead| match room > 1 && reads > 0 {
+            true => omission.most - omitted.rows,
+            false => 0,
+        };
+        while !self.more && self.damage.is_none() {
+            omitted.join(walk.skip(may_omit(self.room, reads, omitted)));
+            let Some(stretch) = walk.begin() else { break };
+            let (from, to) = stretch.bounds();
+            let mut goes_on = true;
+            storage.scan(from, to, reverse, &mut |key, value| {
+                let dead = dead_row(key, value, omission.by);
+                goes_on = match dead {
+                    Some(row) if may_omit(self.room, reads, omitted) > 0 => {
+                        omitted.join(row);
+                        reads = reads.saturating_sub((1 + value.len() / BYTES_OF_READ) as u64);
+                        true
+                    }
+                    Some(_) => {
+                        is_out_of_reads |= self.room > 1 && reads == 0;
+                        self.room = self.room.min(1);
+                        self.take(key, value)
+                    }
+                    None => self.take(key, value),
+                };
+                goes_on = goes_on && walk.pass(key, dead);
+                goes_on
+            })?;
+            walk.end(goes_on);
         }
-        _ => false,
+        Ok(Omitted { rows: omitted.rows, sum: omitted.sum, is_out_of_reads })
     }
+}
+
+/// `None` if the stored record is live or damaged.
+fn dead_row(key: &[u8], value: &[u8], by: DeadBy) -> Option<Dead> {
+    if codec::surely_has_value(stored::unchecked_record(value).ok()?, by.now) {
+        return None;
+    }
+    let (_, bytes) = stored::split(key, value).ok()?;
+    let record = codec::decode_for_get(bytes).ok()?;
+    let from = by.dead_from(&record)?;
+    Some(Dead { rows: 1, sum: RecordFingerprint::of(key, record.digest()).0, from })
+}
+
+/// Calls `add` with the suffix and the encoded form of each record of a page. Returns whether more records follow, and what was left out.
+fn visit_page(
+    storage: &dyn Storage,
+    request: &PageRequest,
+    omit: Omit<'_>,
+    record_in: RecordIn,
+    add: &mut dyn FnMut(&[u8], &[u8]),
+) -> Result<(bool, Omitted), BadPage> {
+    let prefix = schema::range_prefix(request.partition, request.keyspace);
+    let full = |bound: &Bound<Vec<u8>>| bound.as_ref().map(|suffix| [prefix.as_slice(), suffix].concat());
+    let (from, to) = (full(&request.from), full(&request.to));
+    let bounds = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
+    let Some(span) = Span::of_prefix(&prefix).within(bounds) else { return Ok((false, Omitted::default())) };
+    let room = request.items.clamp(1, SCAN_PAGE_ITEMS);
+    let mut page = Filling { prefix: &prefix, record_in, add, room, bytes: 0, more: false, damage: None };
+    let omitted = match omit {
+        Some(omit) => page.take_live(storage, span, request.reverse, omit)?,
+        None => {
+            let (from, to) = span.bounds();
+            storage.scan(from, to, request.reverse, &mut |key, value| page.take(key, value))?;
+            Omitted::default()
+        }
+    };
+    page.damage.map_or(Ok((page.more, omitted)), Err)
 }
 
 #[cfg(test)]
@@ -260,8 +330,10 @@ mod tests {
 
     #[test]
     fn a_digest_is_confirmed_only_for_the_same_keys_versions_and_end() {
-        let own = page(&replica(&[("a", 1), ("b", 1)], |_, _| {}), &FIRST_TWO).expect("read").digest();
-        let confirms = |rows| digest(&replica(rows, |_, _| {}), &FIRST_TWO) == Ok(own);
+        let own = page(&replica(&[("a", 1), ("b", 1)], |_, _| {}), &FIRST_TWO)
+            .expect("read")
+            .digest(Omitted::default());
+        let confirms = |rows| digest(&replica(rows, |_, _| {}), &FIRST_TWO, None) == Ok(own);
         assert!(confirms(&[("a", 1), ("b", 1)]));
         assert!(
             !confirms(&[("a", 1), ("b", 2)]) && !confirms(&[("a", 1), ("c", 1)]) && !confirms(&[("a", 1)])
@@ -288,6 +360,6 @@ mod tests {
         });
         assert!(page(&damaged, &FIRST_TWO).is_err());
         let set_aside = replica(&[("a", 1)], |key, value| *value = stored::encode_set_aside(key, None));
-        assert!(digest(&set_aside, &FIRST_TWO).is_err());
+        assert!(digest(&set_aside, &FIRST_TWO, None).is_err());
     }
 }

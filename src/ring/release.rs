@@ -78,6 +78,8 @@ pub struct Brings {
     pub whole_backups: bool,
     /// Whether a replica may rescue a write whose version it hides (`src/quorum/rescue.rs`).
     pub rescues: bool,
+    /// Whether the page of a scan may leave out dead rows (`src/quorum/omission.rs`).
+    pub omissions: bool,
 }
 
 impl ReleaseLevel {
@@ -126,6 +128,7 @@ impl ReleaseLevel {
             annexes: level >= 14,
             whole_backups: level >= 14,
             rescues: level >= 14,
+            omissions: level >= 14,
         }
     }
 }

@@ -109,6 +109,10 @@ pub fn of_answers(answers: &[proto::Answer], frame: &[u8]) -> u32 {
                 if page.same {
                     sum.update(&[1]);
                 }
+                if let Some(omitted) = &page.omitted {
+                    sum.update(&omitted.rows.to_le_bytes());
+                    sum.update(&omitted.sum);
+                }
             }
             Some(answer::Kind::Transferred(page)) => {
                 add_entries(&mut sum, &page.entries);

@@ -58,6 +58,7 @@ struct State {
     failed: Option<StorageError>,
     sync_takes: Duration,
     syncs: u64,
+    reads: u64,
     busy_every: Option<u64>,
     tries: u64,
     defers_peeks: bool,
@@ -161,6 +162,11 @@ impl MemoryStorage {
     /// How many times the storage was synced, also in earlier lives of its node.
     pub fn syncs(&self) -> u64 {
         self.state.lock().syncs
+    }
+
+    /// How many gets were made, and how many entries scans have visited.
+    pub fn reads(&self) -> u64 {
+        self.state.lock().reads
     }
 
     /// Copies the first entries between the bounds, at most `SCAN_CHUNK` of them.
@@ -270,7 +276,8 @@ fn choose(seed: u64, max: usize) -> usize {
 
 impl Storage for MemoryStorage {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.reads += 1;
         if state.is_lost(key) {
             return Err(StorageError::Lost);
         }
@@ -315,6 +322,7 @@ impl Storage for MemoryStorage {
         let mut chunk = self.chunk(from, to, reverse);
         loop {
             for (key, value) in &chunk {
+                self.state.lock().reads += 1;
                 if !visit(key, value) {
                     return Ok(());
                 }

@@ -4,11 +4,13 @@
 //! The assertions in `limits/relations.rs` check, when the program is compiled, that the limits fit together.
 
 mod cas;
+mod dead_rows;
 mod relations;
 
 use std::time::Duration;
 
 pub use self::cas::*;
+pub use self::dead_rows::*;
 
 /// Longest partition key, in bytes. A storage key is escaped and therefore up to twice as long; this limit
 /// keeps the storage key under 4 KiB.
@@ -409,11 +411,6 @@ pub const INDEX_STEP: usize = 512;
 pub const QUERY_TERM_BYTES: usize = 64 << 10;
 /// When a node has listed this many bytes of entries for a query, it adds no more.
 pub const QUERY_LISTED_BYTES: usize = 256 << 10;
-/// The most records that a node reads for one listing of a query, to leave out those that have expired. On a disk that needs 0.2 ms
-/// for a read, these take a fifth of a second.
-pub const QUERY_CHECKED: usize = 1_024;
-/// When these records have this many bytes, the listing ends too.
-pub const QUERY_CHECKED_BYTES: usize = 8 << 20;
 /// The most gets that a query runs at a time.
 pub const QUERY_GETS: usize = 16;
 

@@ -12,7 +12,7 @@ use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::cas::receipts::Receipts;
-use super::cas::version::CasVersion;
+use super::cas::version::{CasBallot, CasVersion};
 use super::dvv::Context;
 use super::hlc::Stamp;
 use super::record::{LwwOrder, LwwVersion, Payload, Record};
@@ -107,16 +107,32 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, BadBytes> {
     }
 }
 
+/// `BorrowedPayload` has the encoding of [`Payload`], and `Borrowed` that of [`LwwVersion`]. They must change together.
+#[derive(Deserialize)]
+enum BorrowedPayload<'a> {
+    Value(&'a [u8]),
+    Tombstone,
+}
+type Borrowed<'a> = (Stamp, NodeId, BorrowedPayload<'a>, Option<WallMs>, Option<RequestId>);
+
+/// Whether an encoded record is an `lww` value that has not expired by `now`, or a `cas` value. This copies nothing, so a scan finds out
+/// cheaply that it need not decode a row. For `siblings` the answer is always false.
+pub fn surely_has_value(bytes: &[u8], now: WallMs) -> bool {
+    match bytes {
+        [RECORD_MARKER, FORMAT_VERSION, LWW, version @ ..] => matches!(
+            postcard::from_bytes::<Borrowed<'_>>(version),
+            Ok((_, _, BorrowedPayload::Value(_), expires_at, _)) if expires_at.is_none_or(|at| now < at)
+        ),
+        [RECORD_MARKER, FORMAT_VERSION, CAS, version @ ..] => matches!(
+            postcard::from_bytes::<(CasBallot, bool, Stamp, BorrowedPayload<'_>)>(version),
+            Ok((.., BorrowedPayload::Value(_)))
+        ),
+        _ => false,
+    }
+}
+
 /// Decodes an `lww` record without copying its value, which keeps all of `bytes` in memory. `None` if it is another kind of record.
 pub fn decode_lww(bytes: &Bytes) -> Result<Option<LwwVersion>, BadBytes> {
-    /// `BorrowedPayload` has the encoding of [`Payload`], and `Borrowed` that of [`LwwVersion`]. They must change together.
-    #[derive(Deserialize)]
-    enum BorrowedPayload<'a> {
-        Value(&'a [u8]),
-        Tombstone,
-    }
-    type Borrowed<'a> = (Stamp, NodeId, BorrowedPayload<'a>, Option<WallMs>, Option<RequestId>);
-
     let [RECORD_MARKER, FORMAT_VERSION, LWW, ..] = bytes[..] else {
         // `postcard` also accepts the kind `LWW` written with two bytes, so this can still be an `lww` record.
         return Ok(match decode_record(bytes)? {

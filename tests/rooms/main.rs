@@ -8,6 +8,7 @@
 //! - [`cas`]: properties of the drafts, receipts and promises of `cas` keyspaces, with seeded random input.
 //! - [`feed`]: the same for journals, cursors, modes and restored records.
 //! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
+//! - [`dead_rows`]: scans behind deleted and expired rows.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
@@ -17,6 +18,7 @@
 
 mod canaries;
 mod cas;
+mod dead_rows;
 mod dynamodb;
 mod feed;
 mod fuzz_corpora;

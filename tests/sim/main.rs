@@ -21,6 +21,7 @@ mod clocks;
 mod cluster;
 mod cost;
 mod counts;
+mod dead_rows;
 mod deletes;
 mod draw;
 mod dynamodb;

@@ -521,6 +521,25 @@ pub struct FetchPage {
     /// The caller's sum of the Merkle leaf that has the whole page, or empty. Older releases ignore it.
     #[prost(bytes = "bytes", tag = "9")]
     pub leaf_sum: ::prost::bytes::Bytes,
+    /// From level 14 on. If it is not set, the page has all records.
+    #[prost(message, optional, tag = "10")]
+    pub omission: ::core::option::Option<Omission>,
+}
+/// Which dead records a page may leave out (see src/quorum/omission.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Omission {
+    /// Values count as dead if they have expired by this time.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// A `cas` tombstone counts as dead only if it is a vote of this epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The most records to leave out.
+    #[prost(uint64, tag = "3")]
+    pub most: u64,
+    /// The most of them to read from the storage.
+    #[prost(uint64, tag = "4")]
+    pub reads: u64,
 }
 /// A client's write, sent to the node that must coordinate it. That node never forwards it again. The
 /// operation's keyspace_id is the keyspace that the name means to the sender; a node that does not know this
@@ -826,6 +845,21 @@ pub struct Page {
     /// The page equals that of the caller, and the other fields are not set.
     #[prost(bool, tag = "3")]
     pub same: bool,
+    /// Set only if the caller has allowed an omission.
+    #[prost(message, optional, tag = "4")]
+    pub omitted: ::core::option::Option<Omitted>,
+}
+/// The dead records that a page has left out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Omitted {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+    /// The sum of their fingerprints, in 16 bytes.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub sum: ::prost::bytes::Bytes,
+    /// Whether the page has ended because `reads` was used up.
+    #[prost(bool, tag = "3")]
+    pub out_of_reads: bool,
 }
 /// The answer to TransferRecords.
 #[derive(Clone, PartialEq, ::prost::Message)]

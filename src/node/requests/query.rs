@@ -238,6 +238,9 @@ impl Coordinator {
         // whose value the coordinator still considers live.
         let skew_ms = self.committer.with_minter(|minter| minter.clock().max_skew_ms());
         let now = WallMs(self.clock.wall().0.saturating_sub(skew_ms));
+        // Behind many expired values the listing ends early, so that the query makes progress with each request.
+        let clock = self.clock.clone();
+        let send_at = clock.mono() + within / 4;
         let read = self.committer.read_disk(within, move |committer, storage| {
             let mut incomplete = BTreeSet::new();
             let mut look = || {
@@ -256,8 +259,14 @@ impl Coordinator {
                 let map = look();
                 let known = map.keyspace_by_id(keyspace).zip(map.modes.index_by_id(keyspace, request.id));
                 let (known, index) = known.ok_or("its cluster map does not have the index")?;
-                let live = LiveEntries { partitions: map.partitions, keyspace: &known.name, index, now };
-                let listed = live.list(storage, &request);
+                let live = LiveEntries {
+                    partitions: map.partitions,
+                    keyspace: &known.name,
+                    index,
+                    now,
+                    spans: committer.dead_spans(),
+                };
+                let listed = live.list(storage, &request, &|| clock.mono() >= send_at);
                 // Under a newer map the node may have deleted entries while it read.
                 if look().version == map.version {
                     let (entries, more) = listed.map_err(|why| why.to_string())?;

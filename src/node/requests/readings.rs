@@ -13,6 +13,7 @@ use crate::node::hinted::Hints;
 use crate::node::store::Committer;
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
+use crate::quorum::omission::{Omission, Omitted};
 use crate::quorum::page::{RecordPage, Single};
 use crate::replica::fetch::Have;
 use crate::replica::lost::span_of;
@@ -132,6 +133,8 @@ pub struct PageReading {
     /// Whether a replica may confirm the page by comparing one sum of its Merkle tree, without reading records. This is false for
     /// `cas` keyspaces: their scans must also compare the state of Paxos, which the Merkle tree does not cover.
     pub compares_leaves: bool,
+    /// Which dead rows the replicas may leave out.
+    pub omission: Option<Omission>,
     /// If this is given, the own copy is read around its damage, which is noted here. The page must go forward to the end of the
     /// partition, and have no other replica.
     pub skipped: Option<Arc<Mutex<Skipped>>>,
@@ -152,7 +155,7 @@ impl PageReading {
     }
 }
 
-fn decode_page(page: PageBytes, reverse: bool) -> Result<RecordPage, BadBytes> {
+fn decode_page(page: PageBytes, omitted: Omitted, reverse: bool) -> Result<RecordPage, BadBytes> {
     let mut entries = Vec::with_capacity(page.entries.len());
     for (suffix, bytes) in page.entries {
         if !schema::has_form_of_suffix(&suffix) {
@@ -161,7 +164,7 @@ fn decode_page(page: PageBytes, reverse: bool) -> Result<RecordPage, BadBytes> {
         entries.push((suffix, codec::decode_shared(&bytes)?));
     }
     let page =
-        RecordPage { digest: None, leaf_sum: None, entries: Arc::new(entries), more: page.more, reverse };
+        RecordPage { entries: Arc::new(entries), more: page.more, reverse, omitted, ..RecordPage::default() };
     if page.is_in_order() { Ok(page) } else { Err(BadBytes::Body("page")) }
 }
 
@@ -184,17 +187,19 @@ impl Reading for PageReading {
 
     fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<RecordPage>, Cause> {
         let leaf_before = if self.compares_leaves { committer.leaf_sum(&self.request) } else { None };
-        let page = scan::page(storage, &self.request);
+        let page = scan::page_omitting(storage, &self.request, committer.omit(self.omission));
         // A write during the read could be in the sum and not in the page, or the other way round.
         let leaf_sum =
             leaf_before.filter(|_| committer.leaf_sum(&self.request) == leaf_before).map(|sum| sum.0);
         let page = page.inspect_err(|bad| {
             bad.storage_key.iter().for_each(|storage_key| committer.suspect(storage_key, &bad.error));
         });
-        let page = page.or_else(|bad| self.around_damage(storage, bad));
-        let page = page.map_err(|bad| Cause::Storage(bad.to_string()))?;
-        let digest = Some(page.digest());
-        let page = decode_page(page, self.request.reverse).map_err(|bad| Cause::Storage(bad.to_string()))?;
+        let page =
+            page.or_else(|bad| self.around_damage(storage, bad).map(|page| (page, Omitted::default())));
+        let (page, omitted) = page.map_err(|bad| Cause::Storage(bad.to_string()))?;
+        let digest = Some(page.digest(omitted));
+        let page = decode_page(page, omitted, self.request.reverse)
+            .map_err(|bad| Cause::Storage(bad.to_string()))?;
         Ok(committer.once_all_synced(RecordPage { digest, leaf_sum, ..page }))
     }
 
@@ -209,13 +214,14 @@ impl Reading for PageReading {
             page: self.request.clone(),
             have: own.and_then(|own| own.digest),
             leaf_sum: own.and_then(|own| own.leaf_sum).map(Sum),
+            omission: self.omission,
         };
         link.ask(BasedOn { owners: self.owners, request }, None, |heard| mailbox.send(heard.answer))
     }
 
     fn accept(&self, answer: PageAnswer, own: Option<RecordPage>) -> Option<RecordPage> {
         match answer {
-            PageAnswer::Page(page) => decode_page(page, self.request.reverse).ok(),
+            PageAnswer::Page(page, omitted) => decode_page(page, omitted, self.request.reverse).ok(),
             PageAnswer::Same => own,
         }
     }

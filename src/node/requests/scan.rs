@@ -3,6 +3,7 @@
 //!
 //! A page is a read like a get. The coordinator reads its own page, and the other replicas usually confirm it by a hash. Otherwise
 //! the pages of `r` home replicas are merged up to the last key that all of them cover, and differences are repaired before the reply.
+//! The replicas leave out deleted and expired rows as long as they have the same ones (`src/quorum/omission.rs`).
 //!
 //! A scan of a whole keyspace goes through the partitions in order. While they are small, it reads several at a time.
 //!
@@ -28,6 +29,7 @@ use super::rows::Rows;
 use crate::api::guard::Permitted;
 use crate::api::requests::POSITION_CURSOR;
 use crate::api::{LeftOut, ScanEntry, ScanPage, ScanRequest};
+use crate::quorum::omission::{DeadBy, Stride};
 use crate::quorum::page::RecordPage;
 use crate::quorum::read::Plan;
 use crate::replica::salvage::Skipped;
@@ -41,9 +43,6 @@ use crate::types::limits::{HEDGE_AFTER, SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::{Mono, WallMs};
 
-/// The least number of records that are fetched after a first fetch has not filled the page. Most of them may be tombstones,
-/// which are not returned.
-const SCAN_FETCH_MIN: usize = 128;
 /// The most partitions that one scan reads at a time. Each may bring a whole page.
 const PARTITIONS_AT_ONCE: usize = 16;
 const CURSOR_MARKER: u8 = b'S';
@@ -218,12 +217,13 @@ impl Coordinator {
         // tombstones or empty partitions makes progress with each request, instead of starting again after a
         // timeout.
         let send_at = self.clock.mono() + request.timeout / 4;
-        let mut items = progress.most;
+        let mut stride = Stride::default();
         let mut rows = Rows::new(&request.keyspace);
         loop {
             let asked = route.clone();
+            let size = (stride, progress.most - progress.entries.len());
             let read =
-                |(partition, after)| self.partition_page(&request, &asked, partition, after, items, deadline);
+                |(partition, after)| self.partition_page(&request, &asked, partition, after, size, deadline);
             let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
             while let Some(page) = pages.next().await {
                 let (page, skipped) = match page {
@@ -237,6 +237,10 @@ impl Coordinator {
                     }
                     page => page?,
                 };
+                if page.is_disputed {
+                    stride.disputed(page.omitted, self.clock.mono() >= send_at);
+                    break;
+                }
                 progress.skip(skipped);
                 let reached = progress.take(&page, &mut rows, self.expired_by(&route));
                 if reached == Reached::End {
@@ -245,12 +249,11 @@ impl Coordinator {
                 if progress.is_full() || self.clock.mono() >= send_at {
                     return Ok(progress.into_page(Some(question)));
                 }
+                stride.merged(page.omitted, page.more);
                 if reached == Reached::Middle {
                     break;
                 }
             }
-            drop(pages);
-            items = (progress.most - progress.entries.len()).max(SCAN_FETCH_MIN);
         }
     }
 
@@ -304,7 +307,7 @@ impl Coordinator {
         route: &Route,
         partition: PartitionId,
         after: Option<Bytes>,
-        items: usize,
+        (stride, wanted): (Stride, usize),
         deadline: Mono,
     ) -> Result<(RecordPage, Skipped), Failure> {
         let (mut from, mut to) = match &request.partition_key {
@@ -322,13 +325,24 @@ impl Coordinator {
             to,
             reverse: request.reverse,
             // One record more than needed shows whether there is another page.
-            items: items + 1,
+            items: stride.items(wanted) + 1,
         };
         let skipped =
             (request.skip_damaged && at.homes[..] == [self.me]).then(Arc::<Mutex<Skipped>>::default);
         let compares_leaves = route.keyspace.conflicts != Conflicts::Cas;
-        let reading =
-            PageReading { request: page, owners: at.owners(), compares_leaves, skipped: skipped.clone() };
+        let by = match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => DeadBy::time(self.expired_by(route)),
+            Conflicts::Cas => DeadBy { now: self.expired_by(route), epoch: at.owners().epoch },
+        };
+        let may_omit = route.map.level.brings().omissions && skipped.is_none();
+        let omission = if may_omit { stride.omission(by) } else { None };
+        let reading = PageReading {
+            request: page,
+            owners: at.owners(),
+            compares_leaves,
+            omission,
+            skipped: skipped.clone(),
+        };
         // The usual time of a get says nothing about a page.
         let plan = |r| {
             self.read_plan(&at, r, 0, &[], deadline).map(|plan| Plan { hedge_after: HEDGE_AFTER, ..plan })

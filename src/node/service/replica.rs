@@ -484,10 +484,14 @@ impl Replica {
         let tree = Some(request.tree());
         self.check_read(from, tree)?;
         let is_same_leaf = fetch.leaf_sum.is_some_and(|sum| self.committer.leaf_sum(request) == Some(sum));
+        let omit = self.committer.omit(fetch.omission);
         let is_same =
-            is_same_leaf || fetch.have.is_some_and(|have| scan::digest(storage, request) == Ok(have));
-        let page =
-            if is_same { Ok(PageAnswer::Same) } else { scan::page(storage, request).map(PageAnswer::Page) };
+            is_same_leaf || fetch.have.is_some_and(|have| scan::digest(storage, request, omit) == Ok(have));
+        let page = match is_same {
+            true => Ok(PageAnswer::Same),
+            false => scan::page_omitting(storage, request, omit)
+                .map(|(page, omitted)| PageAnswer::Page(page, omitted)),
+        };
         self.check_read(from, tree)?;
         let page = page.map_err(|bad| {
             bad.storage_key.iter().for_each(|key| self.committer.suspect(key, &bad.error));

@@ -16,7 +16,9 @@ impl Committer {
         let spans: Vec<_> = trees.iter().copied().map(sweep::span_of).collect();
         let committer = self.clone();
         let dropped = mode.run_apart(move || {
-            committer.storage().upkeep().map_or(Ok(false), |upkeep| upkeep.drop_spans(&spans))
+            let dropped = committer.storage().upkeep().map_or(Ok(false), |upkeep| upkeep.drop_spans(&spans));
+            spans.iter().for_each(|span| committer.dead_spans().forget(span));
+            dropped
         });
         let dropped = dropped.await.ok_or_else(|| Cause::NotServing("stopping".into()))?;
         dropped.map_err(|error| Cause::Storage(error.to_string()))

@@ -19,12 +19,20 @@ impl Committer {
 }
 
 impl Writer {
-    /// The batch with its entries. `None` if it needs none.
-    pub(super) fn with_entries(&self, batch: &Batch) -> Option<Batch> {
+    /// The batch with its entries, or `None` if it needs none. Also returns [`Changes::renewed`].
+    pub(super) fn with_entries(&self, batch: &Batch) -> (Option<Batch>, Vec<Vec<u8>>) {
+        let Some(mut changes) = self.index_changes(batch) else { return (None, Vec::new()) };
+        let renewed = std::mem::take(&mut changes.renewed);
+        let entries = self.counted(changes);
+        let whole = (!entries.is_empty())
+            .then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() });
+        (whole, renewed)
+    }
+
+    fn index_changes(&self, batch: &Batch) -> Option<Changes> {
         batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
         let modes = Some(&self.copies.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
-        let entries = self.counted(index::changes(&*self.storage, &modes, batch));
-        (!entries.is_empty()).then(|| Batch { writes: batch.writes.iter().cloned().chain(entries).collect() })
+        Some(index::changes(&*self.storage, &modes, batch))
     }
 
     pub(super) fn build_index(&self, step: &BuildStep) -> Result<(), Cause> {

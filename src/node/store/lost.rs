@@ -128,6 +128,7 @@ impl Writer {
     /// Nobody knows which keys are gone without a trace. So all that is remembered about the span must go.
     fn doubt(&self, span: &Span) -> Result<(), Cause> {
         self.stamps.lock().clear();
+        self.dead_spans.forget(span);
         let mut forest = self.forest.lock();
         self.write(&forest.before_loss(span))?;
         forest.lost(span);

@@ -86,7 +86,9 @@ impl Writer {
             // The storage would sync too, but then others would wait longer for the forest.
             self.storage.sync().map_err(|error| self.in_doubt(&error))?;
             let mut forest = self.forest.lock();
-            if let Some(hidden) = self.storage.add_table(table.file).map_err(|error| self.in_doubt(&error))? {
+            let keys = page.records.iter().map(|incoming| &incoming.storage_key[..]);
+            let added = self.dead_spans.writing(keys, || self.storage.add_table(table.file));
+            if let Some(hidden) = added.map_err(|error| self.in_doubt(&error))? {
                 for (position, change) in table.records {
                     let key = &page.records[position].storage_key;
                     if hidden.binary_search(key).is_err() {

@@ -8,8 +8,10 @@ use futures_core::future::BoxFuture;
 use super::Committer;
 use crate::antientropy::tree::Sum;
 use crate::quorum::consent;
+use crate::quorum::omission::Omission;
+use crate::replica::dead_walk::SharedSpans;
 use crate::replica::fetch::{self, Copy, Have};
-use crate::replica::scan::PageRequest;
+use crate::replica::scan::{Omit, PageRequest};
 use crate::replica::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::error::Cause;
@@ -117,6 +119,16 @@ impl Committer {
             return None;
         }
         writer.forest.try_lock()?.complete_leaf(page.tree(), slot)
+    }
+
+    /// The ranges of which this node knows that they have only dead rows.
+    pub fn dead_spans(&self) -> &SharedSpans {
+        &self.writer().dead_spans
+    }
+
+    /// What a page needs to leave out the dead rows that `omission` allows.
+    pub fn omit(&self, omission: Option<Omission>) -> Omit<'_> {
+        omission.map(|omission| (omission, self.dead_spans()))
     }
 
     fn has_lost_ranges(&self) -> bool {

@@ -36,6 +36,7 @@ use crate::antientropy::forest::Forest;
 use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
 use crate::replica::copied::Copied;
+use crate::replica::dead_walk::SharedSpans;
 use crate::replica::last_purge;
 use crate::replica::mint::{MintError, Minter};
 use crate::replica::open_offers::OpenOffers;
@@ -100,6 +101,7 @@ pub struct Writer {
     pub(super) copies: Mutex<PartitionCopies>,
     pub(super) stamps: Mutex<StampCache>,
     pub(super) ceilings: Mutex<StampCeilings>,
+    pub(super) dead_spans: SharedSpans,
     /// Wakes the task that does what the partition copies want.
     pub(super) copies_due: Notify,
     /// Records that can't be read and are not yet set aside.
@@ -196,6 +198,7 @@ impl Writer {
             hidden_keys: HiddenKeys::default(),
             refill,
             ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
+            dead_spans: SharedSpans::default(),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -316,21 +319,24 @@ impl Writer {
 
     /// Writes a batch, with the entries that indexes need for it. Its keys count as unsynced before readers can see them.
     pub(super) fn write(&self, batch: &Batch) -> Result<(), Cause> {
-        let indexed = self.with_entries(batch);
+        let (indexed, renewed) = self.with_entries(batch);
         if self.durability == Durability::Always {
             self.unsynced.lock().add(batch.writes.iter().map(Write::key));
         }
         let growth = self.read_requests().growth(&*self.storage, batch);
-        let written = self.storage.write(indexed.as_ref().unwrap_or(batch)).map_err(|error| match error {
-            StorageError::Full | StorageError::Unreadable(_) | StorageError::NotCached => {
-                Cause::Storage(error.to_string())
-            }
-            StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
-            error => {
-                self.fail(error.to_string());
-                Cause::InDoubt(error.to_string())
-            }
-        });
+        let whole = indexed.as_ref().unwrap_or(batch);
+        let keys = whole.writes.iter().map(Write::key).chain(renewed.iter().map(Vec::as_slice));
+        let written =
+            self.dead_spans.writing(keys, || self.storage.write(whole)).map_err(|error| match error {
+                StorageError::Full | StorageError::Unreadable(_) | StorageError::NotCached => {
+                    Cause::Storage(error.to_string())
+                }
+                StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
+                error => {
+                    self.fail(error.to_string());
+                    Cause::InDoubt(error.to_string())
+                }
+            });
         if written.is_ok() {
             self.stamps.lock().note(batch);
             self.ceilings.lock().note(batch);

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::antientropy::tree::Sum;
 use crate::proto::{self, answer, fetched, operation};
+use crate::quorum::omission::{DeadBy, Omission, Omitted};
 use crate::quorum::page::PageDigest;
 use crate::replica::requests::RememberedRequest;
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::storage::schema::StoredKey;
-use crate::types::ids::{KeyspaceId, NodeId, PartitionId, RequestId};
+use crate::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId, RequestId};
 use crate::types::key::Key;
 use crate::types::time::WallMs;
 use crate::version::codec;
@@ -342,12 +343,14 @@ pub struct FetchPage {
     pub have: Option<PageDigest>,
     /// The sum of the Merkle leaf that has this whole page, on the asking node.
     pub leaf_sum: Option<Sum>,
+    /// Which dead rows the page may leave out. It needs level 14.
+    pub omission: Option<Omission>,
 }
 
 /// The answer to [`FetchPage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PageAnswer {
-    Page(PageBytes),
+    Page(PageBytes, Omitted),
     /// The node has the same keys and versions as the asking node.
     Same,
 }
@@ -356,6 +359,11 @@ pub enum PageAnswer {
 pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPage, PeerRefusal> {
     let have = <[u8; 16]>::try_from(&page.have[..]).ok().map(PageDigest);
     let leaf_sum = page.leaf_sum[..].try_into().ok().map(u128::from_be_bytes).map(Sum);
+    let omission = page.omission.map(|proto::Omission { now_ms, epoch, most, reads }| Omission {
+        by: DeadBy { now: WallMs(now_ms), epoch: MapVersion(epoch) },
+        most,
+        reads,
+    });
     let bound = |suffix: Option<Bytes>, is_excluded: bool| match suffix.map(|s| s.to_vec()) {
         None => Bound::Unbounded,
         Some(suffix) if is_excluded => Bound::Excluded(suffix),
@@ -369,7 +377,7 @@ pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPa
         reverse: page.reverse,
         items: usize::try_from(page.items).unwrap_or(usize::MAX),
     };
-    Ok(FetchPage { page, have, leaf_sum })
+    Ok(FetchPage { page, have, leaf_sum, omission })
 }
 
 /// Decodes a partition. Whether the cluster map has it is checked later.
@@ -390,7 +398,7 @@ pub(super) fn entries_of_wire<K: From<Bytes>>(entries: Vec<proto::PageEntry>) ->
 
 pub(super) fn page_to_wire(page: PageBytes) -> proto::Page {
     assert!(!page.more || !page.entries.is_empty(), "the other node would ask for this page for ever");
-    proto::Page { entries: entries_to_wire(page.entries), more: page.more, same: false }
+    proto::Page { entries: entries_to_wire(page.entries), more: page.more, same: false, omitted: None }
 }
 
 pub(super) fn page_of_wire(page: proto::Page) -> PageBytes {
@@ -404,7 +412,7 @@ impl PeerRequest for FetchPage {
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let FetchPage { page: request, have, leaf_sum } = self;
+        let FetchPage { page: request, have, leaf_sum, omission } = self;
         let (from, after) = match request.from {
             Bound::Included(suffix) => (Some(suffix), false),
             Bound::Excluded(suffix) => (Some(suffix), true),
@@ -425,13 +433,26 @@ impl PeerRequest for FetchPage {
             items: u32::try_from(request.items).unwrap_or(u32::MAX),
             have: have.map(|digest| Bytes::copy_from_slice(&digest.0)).unwrap_or_default(),
             leaf_sum: leaf_sum.map(|sum| Bytes::copy_from_slice(&sum.0.to_be_bytes())).unwrap_or_default(),
+            omission: omission.map(|Omission { by, most, reads }| proto::Omission {
+                now_ms: by.now.0,
+                epoch: by.epoch.0,
+                most,
+                reads,
+            }),
         };
         on_keyspace(request.keyspace, operation::Kind::Page(page))
     }
 
     fn write_answer((): (), answer: PageAnswer) -> answer::Kind {
         answer::Kind::Page(match answer {
-            PageAnswer::Page(page) => page_to_wire(page),
+            PageAnswer::Page(page, Omitted { rows, sum, is_out_of_reads }) => {
+                let omitted = (rows > 0).then(|| proto::Omitted {
+                    rows,
+                    sum: Bytes::copy_from_slice(&sum.to_be_bytes()),
+                    out_of_reads: is_out_of_reads,
+                });
+                proto::Page { omitted, ..page_to_wire(page) }
+            }
             PageAnswer::Same => proto::Page { same: true, ..proto::Page::default() },
         })
     }
@@ -439,7 +460,17 @@ impl PeerRequest for FetchPage {
     fn read_answer((): (), answer: answer::Kind) -> Option<PageAnswer> {
         match answer {
             answer::Kind::Page(page) if page.same => Some(PageAnswer::Same),
-            answer::Kind::Page(page) => Some(PageAnswer::Page(page_of_wire(page))),
+            answer::Kind::Page(page) => {
+                let omitted = match &page.omitted {
+                    Some(proto::Omitted { rows, sum, out_of_reads }) => Omitted {
+                        rows: *rows,
+                        sum: u128::from_be_bytes(sum[..].try_into().ok()?),
+                        is_out_of_reads: *out_of_reads,
+                    },
+                    None => Omitted::default(),
+                };
+                Some(PageAnswer::Page(page_of_wire(page), omitted))
+            }
             _ => None,
         }
     }

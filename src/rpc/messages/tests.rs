@@ -29,6 +29,7 @@ use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::api::{Idempotency, Operation, WriteDone, WriteRequest};
 use crate::hinted::kept::KeptHints;
 use crate::proto::{self, answer, operation};
+use crate::quorum::omission::{DeadBy, Omission, Omitted};
 use crate::quorum::page::PageDigest;
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
@@ -152,13 +153,20 @@ fn requests_about_records_arrive() {
         let found = PageBytes { entries: vec![("k".into(), "R".into())], more: true };
         assert_travels!(
             Page,
-            FetchPage { page: page.clone(), have: None, leaf_sum: None },
-            PageAnswer::Page(found)
+            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission: None },
+            PageAnswer::Page(found.clone(), Omitted::default())
+        );
+        let by = DeadBy { now: crate::types::time::WallMs(4), epoch: crate::types::ids::MapVersion(5) };
+        let omission = Some(Omission { by, most: 6, reads: 7 });
+        assert_travels!(
+            Page,
+            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission },
+            PageAnswer::Page(found, Omitted { rows: 6, sum: u128::MAX - 2, is_out_of_reads: true })
         );
         let leaf_sum = Some(crate::antientropy::tree::Sum(u128::MAX - 1));
         assert_travels!(
             Page,
-            FetchPage { page, have: Some(PageDigest([7; 16])), leaf_sum },
+            FetchPage { page, have: Some(PageDigest([7; 16])), leaf_sum, omission },
             PageAnswer::Same
         );
     }

@@ -139,7 +139,7 @@ async fn the_command_line_creates_lists_queries_and_drops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "CI runs it: ./check tests"]
-async fn expired_values_cost_a_query_one_get_for_each_page() {
+async fn expired_values_cost_a_query_no_get() {
     let (cluster, client) = start(1, "[clock]\nmax_skew_ms = 100").await;
     let keys = client.keyspace("default");
     create(&keys, NewIndex::number("n", "n")).await;
@@ -153,7 +153,7 @@ async fn expired_values_cost_a_query_one_get_for_each_page() {
     // When the last value has expired, the others have been expired for longer than the skew.
     in_time(async { while !keys.get("k1200").await.expect("a get").siblings.is_empty() {} }).await;
     assert_eq!(show(keys.query("n").end(1_200)).await, "1100:k1100");
-    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(2));
+    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(1));
     assert_eq!(show(keys.query("n").end(1_200).reverse().limit(1)).await, "1100:k1100");
-    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(3));
+    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(2));
 }

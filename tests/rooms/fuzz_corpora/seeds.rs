@@ -497,7 +497,7 @@ fn answers() -> proto::Answers {
         Kind::Superseded(9 << 16),
         fetched(fetched::Kind::Record(encode_record(&siblings()).into())),
         fetched(fetched::Kind::Same(true)),
-        Kind::Page(proto::Page { entries: vec![entry], more: true, same: false }),
+        Kind::Page(proto::Page { entries: vec![entry], more: true, ..Default::default() }),
         Kind::Forwarded(proto::Forwarded { kind: Some(forwarded::Kind::Failed(failed)) }),
         Kind::Refused(proto::Refusal { reason: 2, message: "layout version 3".into() }),
     ];

@@ -1,5 +1,6 @@
 //! Which entries of expired values a replica leaves out of its listing.
 
+use quoral::replica::dead_walk::SharedSpans;
 use quoral::replica::index::ListEntries;
 use quoral::replica::live_entries::LiveEntries;
 use quoral::replica::stored;
@@ -39,8 +40,14 @@ fn listed_of(expired: usize) -> usize {
     let (id, index) = world.index();
     let range = Bounds::of(index, &Filter::default()).expect("valid").entries(None);
     let request = ListEntries { keyspace, id, range, reverse: false, most: 10 };
-    let live = LiveEntries { partitions, keyspace: "default", index, now: WallMs(2) };
-    live.list(&world.nodes[0], &request).expect("listed").0.len()
+    let live = LiveEntries {
+        partitions,
+        keyspace: "default",
+        index,
+        now: WallMs(2),
+        spans: &SharedSpans::default(),
+    };
+    live.list(&world.nodes[0], &request, &|| false).expect("listed").0.len()
 }
 
 #[test]

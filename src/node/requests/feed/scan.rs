@@ -17,6 +17,7 @@ use crate::feed::lookup::{Found, Wanted};
 use crate::feed::topology::owners_for_mark;
 use crate::node::peers::refusals::Refusals;
 use crate::node::requests::Coordinator;
+use crate::quorum::omission::Omitted;
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::ring::route::Route;
 use crate::rpc::messages::owners::BasedOn;
@@ -59,21 +60,22 @@ impl Coordinator {
             node: *node,
             request: BasedOn {
                 owners: route.owners(),
-                request: FetchPage { page: request.clone(), have: None, leaf_sum: None },
+                request: FetchPage { page: request.clone(), have: None, leaf_sum: None, omission: None },
             },
             is_patient: cursor.relies_on_scan(*node),
         };
         let inquiries = route.homes.iter().map(inquiry).collect();
         let answers = self
             .ask_each(inquiries, |this, asked| async move {
-                this.own_page(asked.owners, asked.request.page).await.map(PageAnswer::Page)
+                let page = this.own_page(asked.owners, asked.request.page).await;
+                page.map(|page| PageAnswer::Page(page, Omitted::default()))
             })
             .await;
         let mut refusals = Refusals::default();
         let mut pages = BTreeMap::new();
         for (node, answer) in answers {
             match answer {
-                Ok(PageAnswer::Page(page)) => drop(pages.insert(node, page)),
+                Ok(PageAnswer::Page(page, _)) => drop(pages.insert(node, page)),
                 Ok(PageAnswer::Same) => refusals.add(node, "it has confirmed a page that was not named"),
                 Err(why) => refusals.add(node, &why),
             }
