@@ -185,13 +185,28 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'quoral_repair_tombstones_waiting{job="quoral"}', values: 9x365 }
-      - { series: 'quoral_repair_tombstones_purged_total{job="quoral"}', values: 5x365 }
-      - { series: 'quoral_repair_tombstones_waiting{job="quoral-well"}', values: 9x365 }
-      - { series: 'quoral_repair_tombstones_purged_total{job="quoral-well"}', values: 5+1x365 }
+      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral"}', values: 21601+30x20 }
+      - { series: 'quoral_repair_tombstones_purged_total{job="quoral"}', values: 5+1000x20 }
+      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral-well"}', values: 0+60x20 }
     promql_expr_test:
-      - { eval_time: 359m, expr: *firing, exp_samples: [] }
-      - { eval_time: 361m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTombstonesWait", job="quoral"}', value: 1 }] }
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTombstonesWait", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_write_pause_ratio{job="quoral"}', values: 0.2x20 }
+      - { series: 'quoral_write_pause_ratio{job="quoral-well"}', values: 0.2x5 0x14 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralWritesSlowed", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_disk_full_in_seconds{job="quoral"}', values: 172000-60x65 }
+      - { series: 'quoral_disk_full_in_seconds{job="quoral-well"}', values: 900000-60x65 }
+    promql_expr_test:
+      - { eval_time: 59m, expr: *firing, exp_samples: [] }
+      - { eval_time: 61m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralDiskFillsSoon", job="quoral"}', value: 1 }] }
 
   - interval: 1m
     input_series:

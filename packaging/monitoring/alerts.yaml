@@ -96,6 +96,14 @@ groups:
           summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
           runbook: docs/trouble.md#a-disk-is-full
 
+      - alert: QuoralDiskFillsSoon
+        expr: quoral_disk_full_in_seconds < 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "At its present growth, the disk of {{ $labels.instance }} is full in {{ $value | humanizeDuration }}."
+          runbook: docs/trouble.md#disk-usage-grows-or-is-uneven
+
       - alert: QuoralDiskFull
         expr: quoral_disk_full == 1
         for: 1m
@@ -161,13 +169,22 @@ groups:
           summary: "Some replicas of {{ $labels.instance }} were not proved equal in the last hour."
           runbook: docs/trouble.md#repair-is-behind
 
+      # Dead rows become due in steps of at least half an hour, so a backlog of that order is normal.
       - alert: QuoralTombstonesWait
-        expr: quoral_repair_tombstones_waiting > 0 unless increase(quoral_repair_tombstones_purged_total[1h]) > 0
-        for: 6h
+        expr: quoral_backlog_seconds{work=~"tombstones|expired items"} > 6 * 3600
+        for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has tombstones that are due, and purges none."
+          summary: "{{ $labels.instance }} has {{ $labels.work }} that were due {{ $value | humanizeDuration }} ago."
           runbook: docs/trouble.md#tombstones-are-not-purged
+
+      - alert: QuoralWritesSlowed
+        expr: quoral_write_pause_ratio > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} holds writes for {{ $value | humanizePercentage }} of the time, because removal can't keep up."
+          runbook: docs/trouble.md#writes-are-slowed-down
 
       # A transaction may run for a minute, and a background job finishes it soon afterwards.
       - alert: QuoralTransactionUnfinished

@@ -497,6 +497,11 @@ impl Forest {
         (self.in_rebuild.is_empty() && self.debts.is_empty()).then(|| roots.fold(Sum::default(), Sum::and))
     }
 
+    /// A tree, for estimates. Unlike [`Forest::root`], this does not wait for its rebuild.
+    pub fn tree(&self, tree_id: TreeId) -> Option<&Tree> {
+        self.trees.get(&tree_id)
+    }
+
     /// The ids of all trees that this node has.
     pub fn tree_ids(&self) -> Vec<TreeId> {
         self.trees.keys().copied().collect()

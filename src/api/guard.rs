@@ -16,6 +16,7 @@ use super::feed::{CatchUpRequest, WatchRequest};
 use super::requests::WriteRequest;
 use super::top::{ClusterTop, TopView};
 use super::touch::{AtomicRequest, KeyRequest, Touch};
+use super::transaction::TransactRequest;
 use super::valid::Valid;
 use crate::ring::access::Audited;
 use crate::ring::layout::ClusterMap;
@@ -90,6 +91,16 @@ impl Permitted<WriteRequest> {
             request: request.0,
             permit: Permit { next_keyspace: KeyspaceId(keyspace.0.saturating_add(1)) },
         }
+    }
+
+    pub fn timeout_mut(&mut self) -> &mut Duration {
+        &mut self.request.timeout
+    }
+}
+
+impl Permitted<TransactRequest> {
+    pub fn timeout_mut(&mut self) -> &mut Duration {
+        &mut self.request.timeout
     }
 }
 

@@ -16,7 +16,7 @@ pub mod touch;
 pub mod transaction;
 pub mod valid;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -56,11 +56,13 @@ use crate::security::users::{UserChange, UserError};
 use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::trends::Trends;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{KeyspaceId, LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
+use crate::types::sizes::KeyspaceSize;
 use crate::types::time::WallMs;
 use crate::version::cas::version::Register;
 
@@ -227,12 +229,14 @@ pub trait RedisHandler: KvHandler {
     fn redis_nodes(&self) -> Vec<(NodeId, String)>;
 }
 
-/// Serves DynamoDB clients. These two calls check no rights, so the front end must filter what it tells of them.
+/// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.
 pub trait TableHandler: IndexHandler + ClusterHandler {
     /// Asks the other members for a newer cluster map, and returns the newest one.
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
     /// The names of a table's indexes that too few nodes have built for a query.
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>>;
+    /// An estimate for the whole cluster, which can be a minute old. It is zero while there is none.
+    fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize>;
 }
 
 /// What the command `status` shows about one node.
@@ -283,6 +287,8 @@ pub struct NodeView {
     pub incomplete_partitions: usize,
     /// `None` if the node does not answer, or runs a release without TLS.
     pub security: Option<Posture>,
+    /// `None` if the node does not answer, or runs a release below level 14.
+    pub trends: Option<Trends>,
 }
 
 /// What the command `status` shows about the cluster.
@@ -304,6 +310,8 @@ pub struct StatusView {
     pub upgrade: String,
     /// Which keyspaces can be read and written.
     pub served: Vec<Served>,
+    /// The keyspaces of which there is an estimate, by name.
+    pub sizes: BTreeMap<String, KeyspaceSize>,
     /// Why the cluster map can't be changed, and the way out.
     pub map_problem: Option<String>,
     /// What an operator should know about TLS and keys.

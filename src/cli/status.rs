@@ -29,6 +29,8 @@ use crate::types::time::WallMs;
 const EVERY: Duration = Duration::from_secs(2);
 /// So many ages of backups fill about two lines.
 const BACKUPS_SHOWN: usize = 6;
+/// The sizes of so many keyspaces are shown without `--wide`.
+const SIZES_SHOWN: usize = 3;
 
 /// Show whether the cluster works, and the state of its nodes.
 ///
@@ -42,7 +44,7 @@ pub struct StatusArgs {
     /// Show for each partition when all its replicas were last proved equal.
     #[arg(long, conflicts_with = "wide")]
     partitions: bool,
-    /// Show the nodes' ids, addresses for peers, durability, map versions and releases too.
+    /// Show the nodes' ids, addresses for peers, durability, map versions and releases too, and the sizes of all keyspaces.
     #[arg(long)]
     wide: bool,
     /// Show the state again every 2 s, with rates and latencies, until Ctrl-C.
@@ -151,6 +153,28 @@ fn backups_line(status: &proto::StatusResponse, is_wide: bool) -> Option<String>
     (!parts.is_empty()).then(|| format!("last backup: {}", parts.join(", ")))
 }
 
+/// A line for each of the largest keyspaces. `None` if all are empty, or have no estimate.
+fn size_lines(status: &proto::StatusResponse, is_wide: bool) -> Option<String> {
+    let bytes = |size: &proto::KeyspaceSize| size.live_bytes.saturating_add(size.dead_bytes);
+    let mut sizes: Vec<_> = status.keyspaces.iter().filter_map(|of| Some((&of.keyspace, of.size?))).collect();
+    sizes.retain(|(_, size)| bytes(size) > 0);
+    sizes.sort_by_key(|(_, size)| std::cmp::Reverse(bytes(size)));
+    let mut lines = Vec::new();
+    for (name, size) in sizes.iter().take(if is_wide { usize::MAX } else { SIZES_SHOWN }) {
+        lines.push(format!(
+            "keyspace {} has about {} live and {} dead rows, {}",
+            printable(name),
+            size.live_rows,
+            size.dead_rows,
+            show_size(bytes(size))
+        ));
+    }
+    if lines.len() < sizes.len() {
+        lines.push(format!("and {} more with rows (see --wide)", sizes.len() - lines.len()));
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
 fn partitions_text(status: &proto::StatusResponse) -> String {
     let row = |(partition, at_ms): (usize, &u64)| {
         let at = proved(*at_ms).map_or_else(|| "-".into(), |at_ms| WallMs(at_ms).utc());
@@ -210,8 +234,8 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
         false => columns::table_within(WIDTH, &head[..8], &rows),
     };
     let mut text = columns::wrap(WIDTH, &verdict::text(status)) + &table + rates;
-    let facts = [sites::summary(status), backups_line(status, is_wide)];
-    for line in notes::text(status).lines().chain(facts.iter().flatten().map(String::as_str)) {
+    let facts = [size_lines(status, is_wide), sites::summary(status), backups_line(status, is_wide)];
+    for line in notes::text(status).lines().chain(facts.iter().flatten().flat_map(|fact| fact.lines())) {
         text += &columns::wrap(WIDTH, line);
     }
     if is_wide {
@@ -232,6 +256,31 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_largest_keyspaces_are_shown() {
+        let keyspace = |rows: u64| proto::KeyspaceService {
+            keyspace: format!("k{rows}"),
+            size: Some(proto::KeyspaceSize {
+                live_rows: rows,
+                dead_rows: 2 * rows,
+                live_bytes: 1_024 * rows,
+                dead_bytes: 0,
+            }),
+            ..Default::default()
+        };
+        let mut status =
+            proto::StatusResponse { keyspaces: vec![Default::default(), keyspace(0)], ..Default::default() };
+        assert_eq!(size_lines(&status, true), None);
+        status.keyspaces.extend([1, 4, 2, 3].map(keyspace));
+        let text = size_lines(&status, false).expect("lines");
+        assert!(
+            text.starts_with("keyspace k4 has about 4 live and 8 dead rows, 4.0 KiB\nkeyspace k3"),
+            "{text}"
+        );
+        assert!(text.ends_with("2.0 KiB\nand 1 more with rows (see --wide)"), "{text}");
+        assert!(size_lines(&status, true).expect("lines").ends_with("1.0 KiB"));
+    }
 
     #[test]
     fn the_json_has_what_the_contract_names() {

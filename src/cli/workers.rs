@@ -90,6 +90,8 @@ fn to_json(answer: &proto::WorkersResponse) -> Value {
             "finished_ago_ms": worker.finished_ago_ms,
             "reason": worker.reason,
             "waits_for": worker.waits_for,
+            "backlog_ms": worker.backlog_ms,
+            "workable_backlog_ms": worker.workable_backlog_ms,
         })
     };
     let node = |node: &proto::NodeWorkers| {
@@ -124,6 +126,14 @@ fn progress(worker: &proto::Worker) -> String {
     }
 }
 
+/// For how long the oldest work has been due; empty if that is less than a second, or not known.
+fn backlog(worker: &proto::Worker) -> String {
+    match worker.backlog_ms.unwrap_or(0) / 1_000 {
+        0 => String::new(),
+        seconds => format!("due for {}", how_long(seconds)),
+    }
+}
+
 fn to_text(answer: &proto::WorkersResponse) -> String {
     let mut text = String::new();
     for node in &answer.nodes {
@@ -137,12 +147,14 @@ fn to_text(answer: &proto::WorkersResponse) -> String {
             worker.state == WorkState::Idle.name()
                 && worker.finished_ago_ms.is_none()
                 && worker.reason.is_empty()
+                && backlog(worker).is_empty()
         };
         let (quiet, others): (Vec<&proto::Worker>, Vec<_>) = node.workers.iter().partition(is_quiet);
         for worker in others {
             let finished =
                 worker.finished_ago_ms.map(|ago| format!("finished {} ago", how_long(ago / 1_000)));
-            let parts = [progress(worker), worker.reason.clone(), finished.unwrap_or_default()];
+            let parts =
+                [progress(worker), backlog(worker), worker.reason.clone(), finished.unwrap_or_default()];
             let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
             let head = format!("  {:<WORK$}{:<STATE$}", worker.work, worker.state);
             let options = textwrap::Options::new(WIDTH).initial_indent(&head);
@@ -173,6 +185,7 @@ mod tests {
         let hints = proto::Worker {
             left: 1,
             unit: "hints".into(),
+            backlog_ms: Some(180_000),
             reason: "n3 is down".into(),
             ..worker(Work::Hints, "waiting", None)
         };
@@ -207,7 +220,7 @@ mod tests {
         let expected = "\
 n1
   anti-entropy       idle     finished 12 s ago
-  hints              waiting  1 hint left; n3 is down
+  hints              waiting  1 hint left; due for 3 min; n3 is down
   compaction         off      storage.compact_bytes is 0
   scrub              running  34 of 256 partitions done; slow, because clients
                               are served; finished 7 days ago

@@ -69,6 +69,7 @@ pub mod request_packs;
 pub mod request_periods;
 pub mod requests;
 pub mod salvage;
+pub mod sample;
 pub mod scan;
 pub mod scrub;
 pub mod sealed;

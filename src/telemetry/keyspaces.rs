@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. Labels come from the cluster map, and never from a request. So they need no escaping, and no client can add one.
-//! 2. Requests are counted by name only for the oldest `KEYSPACES_IN_METRICS` keyspaces. All nodes choose the same ones, so
+//! 2. Requests and rows are counted by name only for the oldest `KEYSPACES_IN_METRICS` keyspaces. All nodes choose the same ones, so
 //!    that sums over the cluster are right.
 //! 3. Each update is atomic, so a scrape never misses a series that stays.
 
@@ -21,6 +21,7 @@ use prometheus_client::registry::Registry;
 
 use super::finished::{RequestOutcome, Verb};
 use crate::types::limits::KEYSPACES_IN_METRICS;
+use crate::types::sizes::KeyspaceSize;
 
 /// The label of all further keyspaces. No keyspace can have this name.
 const OTHER: &str = "(other)";
@@ -63,6 +64,7 @@ struct Series {
     other: Counts,
     backup_ages: Vec<(String, Duration)>,
     site_lags: Vec<SiteLag>,
+    sizes: Vec<(String, KeyspaceSize)>,
 }
 
 impl Series {
@@ -75,6 +77,30 @@ impl Series {
             [("Put", puts), ("Get", gets), ("Delete", deletes), ("Scan", scans)]
                 .map(|(verb, counts)| ([("keyspace", name), ("verb", verb)], counts))
         })
+    }
+
+    fn encode_sizes(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let mut sizes: BTreeMap<&str, KeyspaceSize> = BTreeMap::new();
+        for (name, size) in &self.sizes {
+            let label = if self.named.contains_key(name) { name.as_str() } else { OTHER };
+            let sum = sizes.entry(label).or_default();
+            *sum = sum.plus(*size);
+        }
+        let mut encode = |name: &str, what: &str, pick: fn(&KeyspaceSize) -> u64| -> fmt::Result {
+            let help =
+                format!("An estimate of the {what} on this node. A sum over the nodes counts each replica.");
+            let mut metric = encoder.encode_descriptor(name, &help, None, MetricType::Gauge)?;
+            for (keyspace, size) in &sizes {
+                metric.encode_family(&[("keyspace", *keyspace)])?.encode_gauge(&pick(size))?;
+            }
+            Ok(())
+        };
+        encode("keyspace_live_rows", "rows that have a value", |size| size.live_rows)?;
+        encode("keyspace_dead_rows", "deleted and expired rows that are not purged yet", |size| {
+            size.dead_rows
+        })?;
+        encode("keyspace_live_bytes", "uncompressed bytes of live rows", |size| size.live_bytes)?;
+        encode("keyspace_dead_bytes", "uncompressed bytes of dead rows", |size| size.dead_bytes)
     }
 }
 
@@ -96,6 +122,11 @@ impl KeyspaceMetrics {
         let entry =
             |name: &str| before.remove_entry(name).unwrap_or_else(|| (name.into(), Counts::default()));
         series.named = names.into_iter().take(KEYSPACES_IN_METRICS).map(entry).collect();
+    }
+
+    /// Replaces all sizes.
+    pub fn set_sizes(&self, sizes: Vec<(String, KeyspaceSize)>) {
+        self.0.write().sizes = sizes;
     }
 
     /// Replaces all lags.
@@ -176,6 +207,6 @@ impl Collector for KeyspaceMetrics {
         for lag in &series.site_lags {
             metric.encode_family(&lag.labels())?.encode_gauge(&lag.incoming.as_secs_f64())?;
         }
-        Ok(())
+        series.encode_sizes(&mut encoder)
     }
 }

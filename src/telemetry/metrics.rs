@@ -19,6 +19,7 @@ use super::process::ProcessMetrics;
 use super::process_usage::ProcessUsage;
 use super::repair::{RepairMetrics, ScrubMetrics};
 use super::transactions::TransactionMetrics;
+use super::trends::TrendMetrics;
 use super::workers::Workers;
 use crate::ring::release::{RELEASE, ReleaseLevel};
 
@@ -157,8 +158,10 @@ pub struct Metrics {
     pub watchers: Gauge<i64>,
     /// As of the last trim.
     pub journal_bytes: Gauge<u64, AtomicU64>,
-    /// Requests and the ages of backups.
+    /// Requests, sizes and the ages of backups.
     pub keyspaces: KeyspaceMetrics,
+    /// They are set each second.
+    pub trends: TrendMetrics,
     /// How many requests of clients the node accepts at the same time. It adapts to the load.
     pub requests_limit: Gauge<u64, AtomicU64>,
     /// The shortest time that a request waited in a queue during the last period, in microseconds.
@@ -418,6 +421,7 @@ impl Default for Metrics {
                 Gauge::default()
             ),
             keyspaces: KeyspaceMetrics::new(&mut registry),
+            trends: TrendMetrics::new(&mut registry),
             sweeping: register!(
                 "sweeping",
                 "1 while records of dropped keyspaces may be left, otherwise 0",

@@ -7,6 +7,7 @@
 //! - [`history`] keeps these counts for the last hour, for the page.
 //! - [`top`] finds the busiest keys and the slowest requests.
 //! - [`workers`] says what the background jobs do now.
+//! - [`trends`] says whether they keep up, and [`disk_forecast`] when the disk will be full.
 //! - [`log`] writes the log to stderr, and never blocks the node.
 //! - [`audit`] writes who has changed what, and who was refused. [`security`] has the metrics for that.
 //!
@@ -16,6 +17,7 @@
 //! Caveat: a log line is lost if it can't be written in time. The log says how many were lost.
 
 pub mod audit;
+pub mod disk_forecast;
 pub mod dynamodb;
 pub mod failures;
 pub mod finished;
@@ -30,4 +32,5 @@ pub mod repair;
 pub mod security;
 pub mod top;
 pub mod transactions;
+pub mod trends;
 pub mod workers;

@@ -163,6 +163,8 @@ pub struct WorkReport {
     pub reason: String,
     /// The nodes that the job waits for.
     pub waits_for: BTreeSet<NodeId>,
+    /// `None` from releases below level 14.
+    pub backlog: Option<Backlog>,
 }
 
 /// What is known about one job.
@@ -221,6 +223,7 @@ impl WorkStatus {
             finished_ago_ms: self.finished.map(|at| now.0.saturating_sub(at.0)),
             reason,
             waits_for: self.waits_for,
+            backlog: Some(self.backlog),
         }
     }
 }
@@ -277,6 +280,13 @@ impl Workers {
             let (state, reason) = (WorkState::Off, format!("{key} is 0"));
             *status = WorkStatus { state, reason, finished, ..WorkStatus::default() };
         });
+    }
+
+    /// The backlogs of the jobs that have due work, by their names.
+    pub fn backlogs(&self) -> BTreeMap<String, Backlog> {
+        let all = self.all.lock();
+        let behind = all.iter().filter(|(_, status)| status.backlog != Backlog::default());
+        behind.map(|(work, status)| (work.name().to_owned(), status.backlog)).collect()
     }
 
     /// What is known about a job.

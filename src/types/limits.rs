@@ -6,11 +6,13 @@
 mod cas;
 mod dead_rows;
 mod relations;
+mod trends;
 
 use std::time::Duration;
 
 pub use self::cas::*;
 pub use self::dead_rows::*;
+pub use self::trends::*;
 
 /// Longest partition key, in bytes. A storage key is escaped and therefore up to twice as long; this limit
 /// keeps the storage key under 4 KiB.

@@ -16,6 +16,7 @@ pub mod index;
 pub mod key;
 pub mod limits;
 pub mod policy;
+pub mod sizes;
 pub mod time;
 pub mod units;
 pub mod value_kind;

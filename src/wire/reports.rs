@@ -7,11 +7,15 @@ use crate::proto;
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
 use crate::security::posture::Posture;
+use crate::telemetry::disk_forecast::DiskForecast;
 use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
+use crate::telemetry::trends::{Trends, WritePause};
 use crate::telemetry::workers::WorkReport;
 use crate::tombstone::due::DueTombstones;
+use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
+use crate::types::sizes::KeyspaceSize;
 use crate::types::time::{WallMs, millis};
 
 /// Encodes as a message how much of the data of a lost disk is back.
@@ -57,9 +61,75 @@ pub fn failures(failures: RecentFailures) -> proto::RecentFailures {
 
 /// Encodes as a message what a background job does.
 pub fn worker(report: WorkReport) -> proto::Worker {
-    let WorkReport { work, state, done, left, unit, finished_ago_ms, reason, waits_for } = report;
+    let WorkReport { work, state, done, left, unit, finished_ago_ms, reason, waits_for, backlog } = report;
     let waits_for = waits_for.iter().map(ToString::to_string).collect();
-    proto::Worker { work, state, done, left, unit, finished_ago_ms, reason, waits_for }
+    let backlog_ms = backlog.map(|backlog| millis(backlog.oldest));
+    let workable_backlog_ms = backlog.map(|backlog| millis(backlog.workable));
+    proto::Worker {
+        work,
+        state,
+        done,
+        left,
+        unit,
+        finished_ago_ms,
+        reason,
+        waits_for,
+        backlog_ms,
+        workable_backlog_ms,
+    }
+}
+
+/// Decodes the two ages of a backlog.
+pub fn read_backlog(oldest_ms: u64, workable_ms: u64) -> Backlog {
+    Backlog { oldest: Duration::from_millis(oldest_ms), workable: Duration::from_millis(workable_ms) }
+}
+
+/// Encodes as a message whether a node keeps up with its writes.
+pub fn trends(trends: Trends) -> proto::Trends {
+    let backlog = |(work, backlog): (String, Backlog)| proto::JobBacklog {
+        work,
+        oldest_ms: millis(backlog.oldest),
+        workable_ms: millis(backlog.workable),
+    };
+    let forecast = |disk: DiskForecast| proto::DiskForecast {
+        bytes_per_day: disk.bytes_per_day,
+        full_in_ms: millis(disk.full_in),
+    };
+    proto::Trends {
+        backlogs: trends.backlogs.into_iter().map(backlog).collect(),
+        write_pause: trends
+            .write_pause
+            .map(|WritePause { percent, work }| proto::WritePause { percent, work }),
+        disk_forecast: trends.disk.map(forecast),
+    }
+}
+
+/// Decodes what [`trends`] has encoded.
+pub fn read_trends(message: proto::Trends) -> Trends {
+    let backlog = |of: proto::JobBacklog| (of.work, read_backlog(of.oldest_ms, of.workable_ms));
+    let forecast = |disk: proto::DiskForecast| DiskForecast {
+        bytes_per_day: disk.bytes_per_day,
+        full_in: Duration::from_millis(disk.full_in_ms),
+    };
+    Trends {
+        backlogs: message.backlogs.into_iter().map(backlog).collect(),
+        write_pause: message
+            .write_pause
+            .map(|proto::WritePause { percent, work }| WritePause { percent, work }),
+        disk: message.disk_forecast.map(forecast),
+    }
+}
+
+/// Encodes the size of a keyspace as a message.
+pub fn size(size: KeyspaceSize) -> proto::KeyspaceSize {
+    let KeyspaceSize { live_rows, dead_rows, live_bytes, dead_bytes } = size;
+    proto::KeyspaceSize { live_rows, dead_rows, live_bytes, dead_bytes }
+}
+
+/// Decodes what [`size`] has encoded.
+pub fn read_size(message: proto::KeyspaceSize) -> KeyspaceSize {
+    let proto::KeyspaceSize { live_rows, dead_rows, live_bytes, dead_bytes } = message;
+    KeyspaceSize { live_rows, dead_rows, live_bytes, dead_bytes }
 }
 
 /// Encodes the part of one node in a repair as a message.

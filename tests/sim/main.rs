@@ -54,6 +54,7 @@ mod swarm;
 mod too_new;
 mod transactions;
 mod transfers;
+mod trends;
 mod upgrades;
 mod upkeep;
 mod workload;

@@ -2423,6 +2423,63 @@ pub struct NodeStatus {
     pub failed_reads: ::core::option::Option<RecentFailures>,
     #[prost(message, optional, tag = "29")]
     pub failed_writes: ::core::option::Option<RecentFailures>,
+    /// Not set if the node does not answer, or runs a release below level 14.
+    #[prost(message, optional, tag = "30")]
+    pub trends: ::core::option::Option<Trends>,
+}
+/// Whether a node keeps up with its writes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Trends {
+    /// The background jobs that have due work.
+    #[prost(message, repeated, tag = "1")]
+    pub backlogs: ::prost::alloc::vec::Vec<JobBacklog>,
+    /// Not set while writes are not slowed down.
+    #[prost(message, optional, tag = "2")]
+    pub write_pause: ::core::option::Option<WritePause>,
+    /// Not set while the disk does not fill, or not within 90 days.
+    #[prost(message, optional, tag = "3")]
+    pub disk_forecast: ::core::option::Option<DiskForecast>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobBacklog {
+    /// As in Worker.
+    #[prost(string, tag = "1")]
+    pub work: ::prost::alloc::string::String,
+    /// For how long the job's oldest work has been due.
+    #[prost(uint64, tag = "2")]
+    pub oldest_ms: u64,
+    /// The same without the work that waits for another node or site.
+    #[prost(uint64, tag = "3")]
+    pub workable_ms: u64,
+}
+/// The node holds the writes of its clients for a part of the time, so that a job can catch up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WritePause {
+    #[prost(uint32, tag = "1")]
+    pub percent: u32,
+    /// The job, as in Worker.
+    #[prost(string, tag = "2")]
+    pub work: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskForecast {
+    #[prost(uint64, tag = "1")]
+    pub bytes_per_day: u64,
+    #[prost(uint64, tag = "2")]
+    pub full_in_ms: u64,
+}
+/// Estimates. A row is dead if it is deleted or expired, and not purged yet. Bytes are those of keys and records before
+/// compression.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyspaceSize {
+    #[prost(uint64, tag = "1")]
+    pub live_rows: u64,
+    #[prost(uint64, tag = "2")]
+    pub dead_rows: u64,
+    #[prost(uint64, tag = "3")]
+    pub live_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub dead_bytes: u64,
 }
 /// How a node protects its ports.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2469,6 +2526,9 @@ pub struct KeyspaceService {
     /// keys can fail.
     #[prost(uint32, tag = "4")]
     pub damaged: u32,
+    /// Each row counts once, whatever its number of replicas. Not set until some node has an estimate.
+    #[prost(message, optional, tag = "5")]
+    pub size: ::core::option::Option<KeyspaceSize>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
@@ -2870,6 +2930,11 @@ pub struct Worker {
     /// Ids of the nodes that the job waits for.
     #[prost(string, repeated, tag = "8")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As `oldest_ms` and `workable_ms` in JobBacklog. Not set by releases below level 14.
+    #[prost(uint64, optional, tag = "9")]
+    pub backlog_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "10")]
+    pub workable_backlog_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeWorkers {

@@ -768,6 +768,20 @@ pub struct Proofs {
     pub failed_reads: ::core::option::Option<crate::RecentFailures>,
     #[prost(message, optional, tag = "13")]
     pub failed_writes: ::core::option::Option<crate::RecentFailures>,
+    #[prost(message, optional, tag = "14")]
+    pub trends: ::core::option::Option<crate::Trends>,
+    #[prost(message, repeated, tag = "15")]
+    pub holdings: ::prost::alloc::vec::Vec<Holding>,
+}
+/// What a node has of a keyspace, in the partitions of which it is a home replica.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Holding {
+    #[prost(uint32, tag = "1")]
+    pub keyspace_id: u32,
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    #[prost(message, optional, tag = "3")]
+    pub size: ::core::option::Option<crate::KeyspaceSize>,
 }
 /// Where a node refuses requests although it is an owner.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -114,6 +114,7 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
         tombstones: node.tombstones.map(reports::due_tombstones),
         problem: node.problem,
         security: node.security.map(reports::security),
+        trends: node.trends.map(reports::trends),
         incomplete_partitions: u32::try_from(node.incomplete_partitions).unwrap_or(u32::MAX),
         disk_full: node.disk_full,
         release: node.release,
@@ -138,6 +139,7 @@ fn unbuilt(view: IndexView) -> impl Iterator<Item = proto::UnbuiltIndex> {
 pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::StatusResponse {
     let (view, indexes) = tokio::join!(node.status(by), node.index_builds(by));
     let served = |served: Served| proto::KeyspaceService {
+        size: view.sizes.get(&served.keyspace).copied().map(reports::size),
         keyspace: served.keyspace,
         unreadable: served.unreadable,
         unwritable: served.unwritable,

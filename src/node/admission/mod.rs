@@ -11,12 +11,15 @@
 //! [`overload`] measures how long work has to wait, and lowers the limit of requests when the node is
 //! overloaded.
 //!
+//! [`slowdown`] decides how long the writes of clients wait while the removal of garbage can't keep up.
+//!
 //! Caveats:
 //! - A single request is accepted when nothing else is in progress, however large it is.
 //! - Background jobs are not counted. They ask [`Admission::is_busy`], and pause longer while clients are
 //!   served.
 
 pub mod overload;
+pub mod slowdown;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -30,9 +33,11 @@ use crate::api::{GetRequest, HeldAnswer, WriteRequest};
 use crate::node::config::LimitsConfig;
 use crate::node::host::env::Clock;
 use crate::quorum::limiter::KeyShares;
+use crate::telemetry::trends::WritePause;
+use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure};
-use crate::types::limits::{BUSY_AFTER_REQUEST, RETRY_DELAY};
-use crate::types::time::Mono;
+use crate::types::limits::{BUSY_AFTER_REQUEST, RETRY_DELAY, WRITE_PAUSE_PERIOD};
+use crate::types::time::{Mono, millis};
 
 /// Whether the node accepts requests, and if not, why.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +81,9 @@ pub struct Admission {
     slow: AtomicUsize,
     /// How many of them succeeded.
     succeeded: AtomicUsize,
+    /// For how many milliseconds of each period the writes of clients are held, and for which job.
+    pause_ms: AtomicU64,
+    paused_for: Mutex<Work>,
 }
 
 /// Some requests in progress. They are counted until this is dropped.
@@ -121,6 +129,8 @@ impl Admission {
             finished: AtomicUsize::new(0),
             slow: AtomicUsize::new(0),
             succeeded: AtomicUsize::new(0),
+            pause_ms: AtomicU64::new(0),
+            paused_for: Mutex::new(Work::Tombstones),
         }
     }
 
@@ -133,11 +143,16 @@ impl Admission {
     /// [`BUSY_AFTER_REQUEST`] ago. With short requests none may be in progress at this moment, although clients send
     /// hundreds in a second.
     pub fn is_busy(&self) -> bool {
+        self.was_busy_within(BUSY_AFTER_REQUEST)
+    }
+
+    /// Whether this node has worked for clients in the last `time`.
+    pub fn was_busy_within(&self, time: Duration) -> bool {
         if self.requests.load(Ordering::Relaxed) > 0 || self.has_served.load(Ordering::Acquire) {
             return true;
         }
         let last = self.last_served.load(Ordering::Relaxed);
-        last > 0 && Mono(last) > self.clock.mono().minus(BUSY_AFTER_REQUEST)
+        last > 0 && Mono(last) > self.clock.mono().minus(time)
     }
 
     /// Notes that this node has done something for a client. Requests of its own clients are noted when they end. Call
@@ -207,6 +222,32 @@ impl Admission {
     /// Accepts a put or delete. It counts with its bytes, and in the share of its key.
     pub fn admit_write(&self, request: &WriteRequest) -> Result<Admitted<'_>, Failure> {
         self.admit_key(&request.keyspace, request.key.partition_key(), request.bytes())
+    }
+
+    /// Holds an admitted write of a client while writes are paused, and takes that time from its `timeout`. Writes that wait count
+    /// against the limits, so none waits once half of a limit is in use. Otherwise the pause would make the node refuse requests.
+    pub async fn wait_out_pause(&self, timeout: &mut Duration) {
+        let pause = Duration::from_millis(self.pause_ms.load(Ordering::Relaxed));
+        if pause.is_zero() || self.requests() > self.requests_limit / 2 || self.bytes() > self.bytes_limit / 2
+        {
+            return;
+        }
+        let wait = slowdown::wait(pause, self.clock.wall(), *timeout);
+        if !wait.is_zero() {
+            *timeout -= wait;
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    fn set_pause(&self, pause: Duration, work: Work) {
+        *self.paused_for.lock() = work;
+        self.pause_ms.store(millis(pause), Ordering::Relaxed);
+    }
+
+    /// How much the writes of clients are slowed down, and why; `None` if they are not.
+    pub fn write_pause(&self) -> Option<WritePause> {
+        let percent = (self.pause_ms.load(Ordering::Relaxed) * 100 / millis(WRITE_PAUSE_PERIOD)) as u32;
+        (percent > 0).then(|| WritePause { percent, work: self.paused_for.lock().name().into() })
     }
 
     /// Accepts a get. It counts with as many bytes as recent gets have found, and in the share of its key.

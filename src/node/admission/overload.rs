@@ -5,17 +5,19 @@
 //! file also counts how many requests use a large part of their time.
 //!
 //! `src/quorum/limiter.rs` computes the limit from these numbers. The frontend (`src/frontend/admission.rs`)
-//! enforces it.
+//! enforces it. The same loop passes the backlogs to `slowdown.rs`, and sets the pause of writes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Admission;
+use super::slowdown::Slowdown;
 use crate::frontend::admission::CallAdmission;
 use crate::node::host::env::Clock;
 use crate::quorum::limiter::{Limiter, Window};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::workers::Work;
 use crate::types::limits::{ADMISSION_TICK, ADMISSION_WINDOW};
 
 /// Waits for one tick. Returns how late the task ran after that.
@@ -35,14 +37,15 @@ pub async fn govern(
     commit_delay: impl Fn() -> Duration + Send,
 ) {
     let mut limiter = Limiter::new(admission.requests_limit);
-    let mut left = ADMISSION_WINDOW;
+    let mut slowdowns = [Work::Tombstones, Work::Expiry].map(|work| (work, Slowdown::default()));
+    let mut elapsed = Duration::ZERO;
     let mut least_delay = Duration::MAX;
     loop {
         let late = lateness(&*clock).await;
         admission.date_served();
         least_delay = least_delay.min(late.max(commit_delay()));
-        left = left.saturating_sub(ADMISSION_TICK + late);
-        if !left.is_zero() {
+        elapsed += ADMISSION_TICK + late;
+        if elapsed < ADMISSION_WINDOW {
             continue;
         }
         let most_under_way = call_admission.take_most().max(admission.requests());
@@ -63,7 +66,13 @@ pub async fn govern(
         metrics
             .requests_shed
             .inc_by(u64::try_from(call_admission.take_refused() + refused_for_key).unwrap_or(0));
-        left = ADMISSION_WINDOW;
+        let mut longest = (Duration::ZERO, Work::Tombstones);
+        for (work, slowdown) in &mut slowdowns {
+            let age = metrics.workers.status(*work).backlog.workable;
+            longest = longest.max((slowdown.learn(elapsed, age), *work));
+        }
+        admission.set_pause(longest.0, longest.1);
+        elapsed = Duration::ZERO;
         least_delay = Duration::MAX;
     }
 }

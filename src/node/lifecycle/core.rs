@@ -21,6 +21,7 @@ use crate::node::consensus::driver::RunningKey;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
 use crate::node::host::tasks::Tasks;
+use crate::node::maintenance::census::Census;
 use crate::node::maintenance::indexes::Indexer;
 use crate::node::maintenance::keyspaces::Sweeper;
 use crate::node::maintenance::scrub::{self, Scrubber};
@@ -255,6 +256,20 @@ impl Core {
             admission: self.admission.clone(),
             clock: self.clock(),
             metrics: self.metrics.clone(),
+        }
+    }
+
+    /// The job that estimates the sizes of keyspaces.
+    pub fn census(&self) -> Census {
+        Census {
+            me: self.me.node,
+            map: self.maps.watch(),
+            committer: self.committer.clone(),
+            admission: self.admission.clone(),
+            clock: self.clock(),
+            metrics: self.metrics.clone(),
+            mode: self.env.commit,
+            holdings: watch::Sender::default(),
         }
     }
 

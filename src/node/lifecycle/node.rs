@@ -228,6 +228,7 @@ impl Node {
         ));
         let (reaper, due_tombstones) = core.reaper(grace, sites.clone());
         let disk = Arc::new(OwnDisk::new(core.committer.clone(), config.repair.transfer_rate_bytes));
+        let census = core.census();
         let standing = Arc::new(OwnStanding {
             repairs: repairs.clone(),
             maps: core.maps.clone(),
@@ -239,6 +240,8 @@ impl Node {
             backups: LastBackups::load(&core.maps, &core.links, &core.metrics)?,
             sites,
             history: Default::default(),
+            holdings: census.holdings.subscribe(),
+            gathered_sizes: Default::default(),
         });
         let scrubber = core.scrubber(config);
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
@@ -384,6 +387,7 @@ impl Node {
         node.tasks.spawn("stamp cache", warm_up::run(core.committer.clone(), core.env.commit));
         let report = report::run(node.service.clone(), core.clock.clone(), core.metrics.clone());
         node.tasks.spawn("report", report);
+        node.tasks.spawn("census", census.run());
         if config.node.durability == Durability::Interval {
             node.tasks.spawn("sync", sync_at_intervals(core.committer));
         }

@@ -11,8 +11,10 @@ use crate::node::service::clients::NodeService;
 use crate::ring::layout::ClusterMap;
 use crate::rpc::link::Heard;
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
+use crate::telemetry::disk_forecast::DiskHistory;
 use crate::telemetry::keyspaces::SiteLag;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::trends::Trends;
 use crate::types::time::{WallMs, WallRange};
 
 /// How often a node reports its state.
@@ -68,15 +70,28 @@ fn ask_full_disks(coordinator: &Coordinator, map: &ClusterMap) {
     }
 }
 
+/// Adds the present use of the disk to its history. The node's files take `own_bytes`.
+fn trends(coordinator: &Coordinator, history: &mut DiskHistory, own_bytes: u64) -> Trends {
+    let mut disk = None;
+    if let Some(space) = coordinator.committer.storage().disk_space() {
+        history.note(coordinator.clock.mono(), space);
+        disk = history.forecast(space, own_bytes);
+    }
+    let backlogs = coordinator.metrics.workers.backlogs();
+    Trends { backlogs, write_pause: coordinator.admission.write_pause(), disk }
+}
+
 /// Reports for as long as the node runs.
 pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: Arc<Metrics>) {
     let coordinator = &service.coordinator;
     let mut maps = service.maps.watch();
     let mut was_in_doubt = false;
+    let mut disk_history = DiskHistory::default();
     loop {
         let map = maps.borrow_and_update().clone();
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         ask_full_disks(coordinator, &map);
+        metrics.trends.set(trends(coordinator, &mut disk_history, disk_bytes));
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
         metrics.members.set(map.layout.members.len() as u64);

@@ -9,6 +9,7 @@
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //! - [`expiry`] deletes the items of DynamoDB tables whose TTL has ended.
 //! - [`transactions`] finishes the transactions of dead nodes.
+//! - [`census`] estimates how many live and dead rows each keyspace has.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
 //! pause after each, and the pauses are longer while clients are served. None of them uses
@@ -31,6 +32,7 @@
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
 pub mod cas_purge;
+pub mod census;
 pub mod expiry;
 pub mod indexes;
 pub mod journals;

@@ -47,7 +47,14 @@ impl Coordinator {
         let found = gets.saturating_mul(self.admission.usual_get()).min(BATCH_ANSWER_BYTES);
         let bytes = request.items.iter().flatten().map(Item::bytes).sum::<usize>() + found;
         let result = match self.admission.admit_many(request.items.len(), bytes) {
-            Ok(_admitted) => Ok(self.run_batch(request, permit, began).await),
+            Ok(_admitted) => {
+                if request.items.iter().flatten().any(|item| matches!(item, Item::Write(_))) {
+                    // The deadline counts from `began`, so it includes the wait.
+                    let mut timeout = request.timeout;
+                    self.admission.wait_out_pause(&mut timeout).await;
+                }
+                Ok(self.run_batch(request, permit, began).await)
+            }
             Err(failure) => Err(failure),
         };
         self.count_batch(began, &result);

@@ -97,13 +97,16 @@ impl KvHandler for NodeService {
         request: Valid<WriteRequest>,
     ) -> BoxFuture<'a, Result<WriteDone, Failure>> {
         Box::pin(async move {
-            let (request, entry) = self.guard.permit(caller, request)?;
+            let (mut request, entry) = self.guard.permit(caller, request)?;
             let coordinator = &self.coordinator;
             let tracked = coordinator.track_write(&request, request.permit());
             let timeout = request.timeout;
             let is_named = request.idempotency.request_id.is_some();
             let mut result = match coordinator.admission.admit_write(&request) {
-                Ok(_admitted) => tracked.trace.follow(pin!(coordinator.write(request, true))).await,
+                Ok(_admitted) => {
+                    coordinator.admission.wait_out_pause(request.timeout_mut()).await;
+                    tracked.trace.follow(pin!(coordinator.write(request, true))).await
+                }
                 Err(failure) => Err(failure),
             };
             let ended = self.finish(tracked, timeout, &result);
@@ -181,7 +184,7 @@ impl KvHandler for NodeService {
         request: Valid<TransactRequest>,
     ) -> BoxFuture<'a, Result<TransactDone, Failure>> {
         Box::pin(async move {
-            let (request, entries) = self.guard.permit_all(caller, request)?;
+            let (mut request, entries) = self.guard.permit_all(caller, request)?;
             let coordinator = &self.coordinator;
             let tracked = coordinator.track_transaction(
                 Verb::Put,
@@ -190,7 +193,10 @@ impl KvHandler for NodeService {
                 request.permit(),
             );
             let result = match coordinator.admission.admit_many(request.actions.len(), request.bytes()) {
-                Ok(_admitted) => coordinator.transact(request).await,
+                Ok(_admitted) => {
+                    coordinator.admission.wait_out_pause(request.timeout_mut()).await;
+                    coordinator.transact(request).await
+                }
                 Err(failure) => Err(failure),
             };
             tracked.finish(&result);

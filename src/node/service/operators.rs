@@ -143,6 +143,7 @@ impl NodeService {
             state_for: self.state_for(member.id),
             incomplete_partitions: 0,
             security: None,
+            trends: None,
         };
         let own = || (member.id == self.me()).then(Release::own);
         if let Some(release) = self.coordinator.links.release(member.id).or_else(own) {
@@ -264,6 +265,8 @@ impl ClusterHandler for NodeService {
             );
             let working = self.working(&map, &standing);
             let served = standing.served(&map, &working, self.me());
+            let named = |(id, size)| Some((map.keyspace_by_id(id)?.name.clone(), size));
+            let sizes = standing.sizes(&map).into_iter().filter_map(named).collect();
             let now = self.coordinator.clock.wall();
             let security_notes = posture::notes(&standing.postures(&map), now);
             let mut view = |member: &Member| {
@@ -278,6 +281,7 @@ impl ClusterHandler for NodeService {
                     view.failed_reads = standing.failed_reads;
                     view.failed_writes = standing.failed_writes;
                     view.security = standing.security;
+                    view.trends = standing.trends;
                 } else if view.problem.is_empty() && matches!(&*view.state, "alive" | "suspect") {
                     view.problem = "does not answer, or takes no requests yet: see its /readyz".into();
                 }
@@ -306,6 +310,7 @@ impl ClusterHandler for NodeService {
                     .filter_map(|id| Some(map.keyspace_by_id(*id)?.name.clone()))
                     .collect(),
                 served,
+                sizes,
                 map_problem: map.vote_problem(&working),
                 cluster_id: map.cluster.to_string(),
                 layout_version: map.layout.version.0,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::antientropy::proofs::{ALONE, UNPROVED, add};
@@ -23,11 +24,14 @@ use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::security::posture::{Posture, Report};
 use crate::telemetry::history::NodeHistory;
 use crate::tombstone::due::DueTombstones;
-use crate::types::ids::{NodeId, PartitionId};
-use crate::types::time::WallMs;
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
+use crate::types::sizes::{self, Holdings, KeyspaceSize};
+use crate::types::time::{Mono, WallMs};
 
 /// How long another node may take for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Clients get the same sizes of keyspaces for this long, so that they can't make all nodes report all the time.
+const SIZES_LAST: Duration = Duration::from_secs(10);
 
 /// Reports the state of this node's data. The report is called its *standing*.
 pub struct OwnStanding {
@@ -51,6 +55,10 @@ pub struct OwnStanding {
     pub sites: Arc<KnownMarks>,
     /// The requests of the last hour.
     pub history: NodeHistory,
+    /// What this node has of each keyspace.
+    pub holdings: watch::Receiver<Holdings>,
+    /// The sizes that were last gathered for a client, and until when they are used.
+    pub gathered_sizes: Mutex<(Mono, BTreeMap<KeyspaceId, KeyspaceSize>)>,
 }
 
 /// The standing of the whole cluster.
@@ -66,6 +74,12 @@ impl ClusterStanding {
     pub fn postures<'a>(&'a self, map: &'a ClusterMap) -> Vec<Report<'a>> {
         let posture = |id| self.nodes.get(&id)?.security.as_ref();
         map.layout.members.iter().map(|member| (&*member.name, posture(member.id))).collect()
+    }
+
+    /// The estimated size of each keyspace. A node that is refilled lacks rows, so it does not count.
+    pub fn sizes(&self, map: &ClusterMap) -> BTreeMap<KeyspaceId, KeyspaceSize> {
+        let complete = self.nodes.values().filter(|standing| standing.refill.is_none());
+        sizes::of_cluster(complete.map(|standing| &standing.holdings), map.partitions.count())
     }
 
     /// What each keyspace can't do for requests that come through the node `from`.
@@ -150,6 +164,8 @@ impl OwnStanding {
             finished: Some(parts.metrics.finished.counts()),
             failed_reads: parts.metrics.failed_reads.recent(now),
             failed_writes: parts.metrics.failed_writes.recent(now),
+            trends: Some(parts.metrics.trends.get()),
+            holdings: self.holdings.borrow().clone(),
         }
     }
 
@@ -172,6 +188,24 @@ impl OwnStanding {
             all.nodes.extend(answer.map(|standing| (node, standing)));
         }
         all
+    }
+
+    /// The estimated size of a keyspace, for clients. The other nodes are asked only if this one lacks some of its rows.
+    pub async fn size_of(&self, keyspace: KeyspaceId) -> KeyspaceSize {
+        let map = self.maps.current();
+        let trees = &self.repairs.parts.trees;
+        let Some(own) = self.holdings.borrow().get(&keyspace).copied() else {
+            return KeyspaceSize::default();
+        };
+        if own.partitions == map.partitions.count() && self.maps.refill.view(&map, trees.me).is_none() {
+            return own.size;
+        }
+        let now = trees.clock.mono();
+        if self.gathered_sizes.lock().0 <= now {
+            let sizes = self.of_cluster(&map).await.sizes(&map);
+            *self.gathered_sizes.lock() = (now + SIZES_LAST, sizes);
+        }
+        self.gathered_sizes.lock().1.get(&keyspace).copied().unwrap_or_default()
     }
 
     /// Asks all members how much space their disks have. A node that does not answer is left out.

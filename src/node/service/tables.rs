@@ -10,6 +10,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
 use crate::types::ids::{KeyspaceId, NodeId};
+use crate::types::sizes::KeyspaceSize;
 
 /// Whether these nodes are a majority of the owners in each partition of the route's keyspace.
 fn are_enough(route: &Route, nodes: &BTreeSet<NodeId>) -> bool {
@@ -26,6 +27,10 @@ fn are_enough(route: &Route, nodes: &BTreeSet<NodeId>) -> bool {
 impl TableHandler for NodeService {
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>> {
         Box::pin(self.maps.newest(&self.coordinator.links))
+    }
+
+    fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize> {
+        Box::pin(self.standing.size_of(keyspace))
     }
 
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>> {

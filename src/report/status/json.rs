@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{failures, verdict};
+use super::{failures, trends, verdict};
 use crate::proto;
 use crate::report::{indexes, sites};
 
@@ -118,13 +118,22 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
                 "set_aside": damage.set_aside,
             })),
             "security": node.security.as_ref().map(security),
+            "trends": node.trends.as_ref().map(trends::to_json),
             "tombstones": node.tombstones.as_ref().map(|due| json!({
                 "waiting": due.waiting,
                 "waits_for": waits_for(due),
             })),
         })
     };
-    let served = |of: &proto::KeyspaceService| json!({ "name": of.keyspace, "unreadable": of.unreadable, "unwritable": of.unwritable, "damaged": of.damaged });
+    let served = |of: &proto::KeyspaceService| {
+        json!({
+            "name": of.keyspace,
+            "unreadable": of.unreadable,
+            "unwritable": of.unwritable,
+            "damaged": of.damaged,
+            "size": of.size.as_ref().map(trends::size_json),
+        })
+    };
     let backup = |of: &proto::LastBackup| {
         let age_ms = status.now_ms.saturating_sub(of.mark_ms);
         json!({ "keyspace": of.keyspace, "mark_ms": of.mark_ms, "age_ms": age_ms })

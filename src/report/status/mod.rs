@@ -5,5 +5,6 @@
 mod failures;
 pub mod json;
 pub mod notes;
+mod trends;
 pub mod verdict;
 pub mod words;

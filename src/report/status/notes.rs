@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::failures;
 use super::verdict::way_out;
 use super::words::{self, full_disk, refused_line};
+use super::{failures, trends};
 use crate::proto;
 use crate::report::{indexes, sites};
 use crate::ring::release::ReleaseLevel;
@@ -29,12 +29,15 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("upgrade", level_line(status) + &line(&status.upgrade)),
         ("restores", status.restoring.iter().map(|name| closed_line(name)).collect()),
         ("full_disks", nodes().filter_map(full_disk_line).collect()),
+        ("slowdown", trends::slowdown_lines(status)),
+        ("forecasts", trends::forecast_lines(status)),
         ("refills", nodes().filter_map(|node| refill_line(status, node)).collect()),
         ("catching_up", nodes().filter_map(catch_up_line).collect()),
         ("damage", nodes().map(damage_lines).collect()),
         ("sites", sites::status_lines(status)),
         ("site_clocks", sites::clock_lines(status)),
         ("indexes", indexes::status_lines(status)),
+        ("backlogs", trends::backlog_lines(status)),
         ("tombstones", nodes().filter_map(|node| tombstone_line(status, node)).collect()),
         ("hints", nodes().map(progress).collect()),
         ("security", status.security_notes.iter().map(|note| printable(note) + "\n").collect()),

@@ -136,7 +136,7 @@ mod tests {
             keyspace: keyspace.into(),
             unreadable,
             unwritable,
-            damaged: 0,
+            ..Default::default()
         };
         let up = node("n1", "alive", 0);
         let cases = [

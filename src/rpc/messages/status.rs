@@ -17,9 +17,11 @@ use crate::ring::served::{Gap, Gaps};
 use crate::security::posture::Posture;
 use crate::telemetry::failures::RecentFailures;
 use crate::telemetry::finished::FinishedRequests;
+use crate::telemetry::trends::Trends;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
+use crate::types::sizes::{Holding, Holdings};
 use crate::types::time::WallMs;
 use crate::wire::reports;
 
@@ -193,7 +195,9 @@ impl PeerRequest for AskWorkers {
     fn read_answer((): (), answer: answer::Kind) -> Option<Vec<WorkReport>> {
         let answer::Kind::Workers(proto::OwnWorkers { workers }) = answer else { return None };
         let report = |worker: proto::Worker| {
+            let backlog = worker.backlog_ms.zip(worker.workable_backlog_ms);
             Some(WorkReport {
+                backlog: backlog.map(|(oldest, workable)| reports::read_backlog(oldest, workable)),
                 work: worker.work,
                 state: worker.state,
                 done: worker.done,
@@ -243,6 +247,10 @@ pub struct Standing {
     pub security: Option<Posture>,
     /// The nodes to which it has a working link. Empty from releases below level 5.
     pub linked: BTreeSet<NodeId>,
+    /// `None` from releases below level 14.
+    pub trends: Option<Trends>,
+    /// Empty from releases below level 14.
+    pub holdings: Holdings,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -266,6 +274,15 @@ fn read_gaps(told: proto::Gaps) -> Gaps {
         gaps.extend(keyspace_ids.into_iter().map(|id| (KeyspaceId(id), gap.clone())));
     }
     gaps
+}
+
+fn write_holding((keyspace, Holding { partitions, size }): (KeyspaceId, Holding)) -> proto::Holding {
+    proto::Holding { keyspace_id: keyspace.0, partitions, size: Some(reports::size(size)) }
+}
+
+fn read_holding(told: proto::Holding) -> (KeyspaceId, Holding) {
+    let size = reports::read_size(told.size.unwrap_or_default());
+    (KeyspaceId(told.keyspace_id), Holding { partitions: told.partitions, size })
 }
 
 fn read_failures(told: proto::RecentFailures) -> RecentFailures {
@@ -303,6 +320,8 @@ impl PeerRequest for AskStanding {
             abstains: answer.abstains,
             linked: answer.linked.into_iter().map(|node| node.0).collect(),
             security: answer.security.map(reports::security),
+            trends: answer.trends.map(reports::trends),
+            holdings: answer.holdings.into_iter().map(write_holding).collect(),
         })
     }
 
@@ -346,6 +365,8 @@ impl PeerRequest for AskStanding {
             damaged: told.damaged.map(read_gaps).unwrap_or_default(),
             abstains: told.abstains,
             security: told.security.and_then(reports::read_security),
+            trends: told.trends.map(reports::read_trends),
+            holdings: told.holdings.into_iter().map(read_holding).collect(),
         })
     }
 }

@@ -294,7 +294,9 @@ fn requests_for_operators_arrive() {
         ..NodeRepair::new(NodeId(2), "n2".into())
     };
     assert_travels!(RunRepair, RunRepair { run: 77, selection }, repair);
+    let backlog = crate::wire::reports::read_backlog(9_000, 2_000);
     let report = WorkReport {
+        backlog: Some(backlog),
         work: "scrub".into(),
         state: "waiting".into(),
         done: 1,
@@ -310,7 +312,17 @@ fn requests_for_operators_arrive() {
     assert_eq!(refused.reason, Reason::BadRequest);
     let gap = |at| crate::ring::served::Gap { unreadable: [PartitionId(at)].into(), ..Default::default() };
     let gaps = [(1, 7), (2, 9), (3, 7)].map(|(keyspace, at)| (KeyspaceId(keyspace), gap(at).into()));
+    let size = crate::types::sizes::KeyspaceSize { live_rows: 1, dead_rows: 2, live_bytes: 3, dead_bytes: 4 };
     let standing = Standing {
+        trends: Some(crate::telemetry::trends::Trends {
+            backlogs: [("hints".into(), backlog)].into(),
+            write_pause: Some(crate::telemetry::trends::WritePause { percent: 5, work: "tombstones".into() }),
+            disk: Some(crate::telemetry::disk_forecast::DiskForecast {
+                bytes_per_day: 7,
+                full_in: backlog.oldest,
+            }),
+        }),
+        holdings: [(KeyspaceId(2), crate::types::sizes::Holding { partitions: 5, size })].into(),
         linked: [NodeId(7)].into(),
         damaged: [gaps[1].clone()].into(),
         gaps: Some(gaps.into()),

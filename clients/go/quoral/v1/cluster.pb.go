@@ -1712,8 +1712,10 @@ type NodeStatus struct {
 	// Not set if the node does not answer, or runs a release without TLS.
 	Security *NodeSecurity `protobuf:"bytes,27,opt,name=security,proto3" json:"security,omitempty"`
 	// Not set if none has failed in the last ten seconds, or if the node does not answer.
-	FailedReads   *RecentFailures `protobuf:"bytes,28,opt,name=failed_reads,json=failedReads,proto3" json:"failed_reads,omitempty"`
-	FailedWrites  *RecentFailures `protobuf:"bytes,29,opt,name=failed_writes,json=failedWrites,proto3" json:"failed_writes,omitempty"`
+	FailedReads  *RecentFailures `protobuf:"bytes,28,opt,name=failed_reads,json=failedReads,proto3" json:"failed_reads,omitempty"`
+	FailedWrites *RecentFailures `protobuf:"bytes,29,opt,name=failed_writes,json=failedWrites,proto3" json:"failed_writes,omitempty"`
+	// Not set if the node does not answer, or runs a release below level 14.
+	Trends        *Trends `protobuf:"bytes,30,opt,name=trends,proto3" json:"trends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1951,6 +1953,316 @@ func (x *NodeStatus) GetFailedWrites() *RecentFailures {
 	return nil
 }
 
+func (x *NodeStatus) GetTrends() *Trends {
+	if x != nil {
+		return x.Trends
+	}
+	return nil
+}
+
+// Whether a node keeps up with its writes.
+type Trends struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The background jobs that have due work.
+	Backlogs []*JobBacklog `protobuf:"bytes,1,rep,name=backlogs,proto3" json:"backlogs,omitempty"`
+	// Not set while writes are not slowed down.
+	WritePause *WritePause `protobuf:"bytes,2,opt,name=write_pause,json=writePause,proto3" json:"write_pause,omitempty"`
+	// Not set while the disk does not fill, or not within 90 days.
+	DiskForecast  *DiskForecast `protobuf:"bytes,3,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Trends) Reset() {
+	*x = Trends{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Trends) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Trends) ProtoMessage() {}
+
+func (x *Trends) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Trends.ProtoReflect.Descriptor instead.
+func (*Trends) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Trends) GetBacklogs() []*JobBacklog {
+	if x != nil {
+		return x.Backlogs
+	}
+	return nil
+}
+
+func (x *Trends) GetWritePause() *WritePause {
+	if x != nil {
+		return x.WritePause
+	}
+	return nil
+}
+
+func (x *Trends) GetDiskForecast() *DiskForecast {
+	if x != nil {
+		return x.DiskForecast
+	}
+	return nil
+}
+
+type JobBacklog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in Worker.
+	Work string `protobuf:"bytes,1,opt,name=work,proto3" json:"work,omitempty"`
+	// For how long the job's oldest work has been due.
+	OldestMs uint64 `protobuf:"varint,2,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
+	// The same without the work that waits for another node or site.
+	WorkableMs    uint64 `protobuf:"varint,3,opt,name=workable_ms,json=workableMs,proto3" json:"workable_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobBacklog) Reset() {
+	*x = JobBacklog{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobBacklog) ProtoMessage() {}
+
+func (x *JobBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobBacklog.ProtoReflect.Descriptor instead.
+func (*JobBacklog) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *JobBacklog) GetWork() string {
+	if x != nil {
+		return x.Work
+	}
+	return ""
+}
+
+func (x *JobBacklog) GetOldestMs() uint64 {
+	if x != nil {
+		return x.OldestMs
+	}
+	return 0
+}
+
+func (x *JobBacklog) GetWorkableMs() uint64 {
+	if x != nil {
+		return x.WorkableMs
+	}
+	return 0
+}
+
+// The node holds the writes of its clients for a part of the time, so that a job can catch up.
+type WritePause struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Percent uint32                 `protobuf:"varint,1,opt,name=percent,proto3" json:"percent,omitempty"`
+	// The job, as in Worker.
+	Work          string `protobuf:"bytes,2,opt,name=work,proto3" json:"work,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WritePause) Reset() {
+	*x = WritePause{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WritePause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WritePause) ProtoMessage() {}
+
+func (x *WritePause) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WritePause.ProtoReflect.Descriptor instead.
+func (*WritePause) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *WritePause) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *WritePause) GetWork() string {
+	if x != nil {
+		return x.Work
+	}
+	return ""
+}
+
+type DiskForecast struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BytesPerDay   uint64                 `protobuf:"varint,1,opt,name=bytes_per_day,json=bytesPerDay,proto3" json:"bytes_per_day,omitempty"`
+	FullInMs      uint64                 `protobuf:"varint,2,opt,name=full_in_ms,json=fullInMs,proto3" json:"full_in_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskForecast) Reset() {
+	*x = DiskForecast{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskForecast) ProtoMessage() {}
+
+func (x *DiskForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
+func (*DiskForecast) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *DiskForecast) GetBytesPerDay() uint64 {
+	if x != nil {
+		return x.BytesPerDay
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetFullInMs() uint64 {
+	if x != nil {
+		return x.FullInMs
+	}
+	return 0
+}
+
+// Estimates. A row is dead if it is deleted or expired, and not purged yet. Bytes are those of keys and records before
+// compression.
+type KeyspaceSize struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LiveRows      uint64                 `protobuf:"varint,1,opt,name=live_rows,json=liveRows,proto3" json:"live_rows,omitempty"`
+	DeadRows      uint64                 `protobuf:"varint,2,opt,name=dead_rows,json=deadRows,proto3" json:"dead_rows,omitempty"`
+	LiveBytes     uint64                 `protobuf:"varint,3,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
+	DeadBytes     uint64                 `protobuf:"varint,4,opt,name=dead_bytes,json=deadBytes,proto3" json:"dead_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyspaceSize) Reset() {
+	*x = KeyspaceSize{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyspaceSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyspaceSize) ProtoMessage() {}
+
+func (x *KeyspaceSize) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyspaceSize.ProtoReflect.Descriptor instead.
+func (*KeyspaceSize) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *KeyspaceSize) GetLiveRows() uint64 {
+	if x != nil {
+		return x.LiveRows
+	}
+	return 0
+}
+
+func (x *KeyspaceSize) GetDeadRows() uint64 {
+	if x != nil {
+		return x.DeadRows
+	}
+	return 0
+}
+
+func (x *KeyspaceSize) GetLiveBytes() uint64 {
+	if x != nil {
+		return x.LiveBytes
+	}
+	return 0
+}
+
+func (x *KeyspaceSize) GetDeadBytes() uint64 {
+	if x != nil {
+		return x.DeadBytes
+	}
+	return 0
+}
+
 // How a node protects its ports.
 type NodeSecurity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1978,7 +2290,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1990,7 +2302,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[24]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2003,7 +2315,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeSecurity) GetMode() string {
@@ -2078,14 +2390,16 @@ type KeyspaceService struct {
 	Unwritable uint32 `protobuf:"varint,3,opt,name=unwritable,proto3" json:"unwritable,omitempty"`
 	// The number of further partitions that have too few replicas without damaged data. Scans of these and gets of the damaged
 	// keys can fail.
-	Damaged       uint32 `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Damaged uint32 `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	// Each row counts once, whatever its number of replicas. Not set until some node has an estimate.
+	Size          *KeyspaceSize `protobuf:"bytes,5,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeyspaceService) Reset() {
 	*x = KeyspaceService{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2411,7 @@ func (x *KeyspaceService) String() string {
 func (*KeyspaceService) ProtoMessage() {}
 
 func (x *KeyspaceService) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[25]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2424,7 @@ func (x *KeyspaceService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceService.ProtoReflect.Descriptor instead.
 func (*KeyspaceService) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *KeyspaceService) GetKeyspace() string {
@@ -2139,6 +2453,13 @@ func (x *KeyspaceService) GetDamaged() uint32 {
 		return x.Damaged
 	}
 	return 0
+}
+
+func (x *KeyspaceService) GetSize() *KeyspaceSize {
+	if x != nil {
+		return x.Size
+	}
+	return nil
 }
 
 type StatusResponse struct {
@@ -2189,7 +2510,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2522,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[26]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2535,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StatusResponse) GetClusterId() string {
@@ -2377,7 +2698,7 @@ type SiteStatus struct {
 
 func (x *SiteStatus) Reset() {
 	*x = SiteStatus{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2710,7 @@ func (x *SiteStatus) String() string {
 func (*SiteStatus) ProtoMessage() {}
 
 func (x *SiteStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[27]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2723,7 @@ func (x *SiteStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SiteStatus.ProtoReflect.Descriptor instead.
 func (*SiteStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SiteStatus) GetKeyspace() string {
@@ -2477,7 +2798,7 @@ type UnbuiltIndex struct {
 
 func (x *UnbuiltIndex) Reset() {
 	*x = UnbuiltIndex{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2810,7 @@ func (x *UnbuiltIndex) String() string {
 func (*UnbuiltIndex) ProtoMessage() {}
 
 func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[28]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2823,7 @@ func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
 func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UnbuiltIndex) GetKeyspace() string {
@@ -2551,7 +2872,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2884,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[29]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2897,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -2601,7 +2922,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2613,7 +2934,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[30]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2626,7 +2947,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 type LayoutMember struct {
@@ -2642,7 +2963,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2654,7 +2975,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[31]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2667,7 +2988,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -2715,7 +3036,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +3048,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +3061,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -2764,7 +3085,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +3097,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +3110,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -2854,7 +3175,7 @@ type KeyspaceInfo struct {
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2866,7 +3187,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2879,7 +3200,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -2990,7 +3311,7 @@ type CreateKeyspaceRequest struct {
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3002,7 +3323,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3015,7 +3336,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -3098,7 +3419,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3431,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3444,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3162,7 +3483,7 @@ type UpdateKeyspaceRequest struct {
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3495,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3508,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -3263,7 +3584,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3596,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3609,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3316,7 +3637,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3328,7 +3649,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3341,7 +3662,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3369,7 +3690,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3381,7 +3702,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3394,7 +3715,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3419,7 +3740,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3431,7 +3752,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3765,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 type ListKeyspacesResponse struct {
@@ -3457,7 +3778,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3790,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3803,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -3510,7 +3831,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3843,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3856,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -3576,7 +3897,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3909,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3922,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -3660,7 +3981,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3672,7 +3993,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3685,7 +4006,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -3731,7 +4052,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +4064,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +4077,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -3788,7 +4109,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +4121,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +4134,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -3926,7 +4247,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4259,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4272,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -3987,7 +4308,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4320,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4333,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -4047,14 +4368,17 @@ type Worker struct {
 	// Why the job waits, or why it is slow, as text for people. Empty if there is no reason.
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Ids of the nodes that the job waits for.
-	WaitsFor      []string `protobuf:"bytes,8,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WaitsFor []string `protobuf:"bytes,8,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// As `oldest_ms` and `workable_ms` in JobBacklog. Not set by releases below level 14.
+	BacklogMs         *uint64 `protobuf:"varint,9,opt,name=backlog_ms,json=backlogMs,proto3,oneof" json:"backlog_ms,omitempty"`
+	WorkableBacklogMs *uint64 `protobuf:"varint,10,opt,name=workable_backlog_ms,json=workableBacklogMs,proto3,oneof" json:"workable_backlog_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4390,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4403,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Worker) GetWork() string {
@@ -4138,6 +4462,20 @@ func (x *Worker) GetWaitsFor() []string {
 	return nil
 }
 
+func (x *Worker) GetBacklogMs() uint64 {
+	if x != nil && x.BacklogMs != nil {
+		return *x.BacklogMs
+	}
+	return 0
+}
+
+func (x *Worker) GetWorkableBacklogMs() uint64 {
+	if x != nil && x.WorkableBacklogMs != nil {
+		return *x.WorkableBacklogMs
+	}
+	return 0
+}
+
 type NodeWorkers struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -4151,7 +4489,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4501,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4514,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -4216,7 +4554,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4566,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4579,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -4263,7 +4601,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4613,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4626,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4317,7 +4655,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4667,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4680,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -4389,7 +4727,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4739,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4752,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -4512,7 +4850,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4524,7 +4862,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4537,7 +4875,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -4562,7 +4900,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4912,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4925,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -4606,7 +4944,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4618,7 +4956,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4631,7 +4969,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -4677,7 +5015,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +5027,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +5040,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -4775,7 +5113,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4787,7 +5125,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4800,7 +5138,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -4921,7 +5259,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4933,7 +5271,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4946,7 +5284,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -4980,7 +5318,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5330,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5343,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -5146,7 +5484,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"firstAgoMs\x12\x1e\n" +
 	"\vlast_ago_ms\x18\x03 \x01(\x04R\tlastAgoMs\x12\x1a\n" +
 	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x18\n" +
-	"\aproblem\x18\x05 \x01(\tR\aproblem\"\xbb\b\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\"\xe6\b\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
@@ -5185,7 +5523,34 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x15incomplete_partitions\x18\x1a \x01(\rR\x14incompletePartitions\x123\n" +
 	"\bsecurity\x18\x1b \x01(\v2\x17.quoral.v1.NodeSecurityR\bsecurity\x12<\n" +
 	"\ffailed_reads\x18\x1c \x01(\v2\x19.quoral.v1.RecentFailuresR\vfailedReads\x12>\n" +
-	"\rfailed_writes\x18\x1d \x01(\v2\x19.quoral.v1.RecentFailuresR\ffailedWrites\"\xea\x02\n" +
+	"\rfailed_writes\x18\x1d \x01(\v2\x19.quoral.v1.RecentFailuresR\ffailedWrites\x12)\n" +
+	"\x06trends\x18\x1e \x01(\v2\x11.quoral.v1.TrendsR\x06trends\"\xb1\x01\n" +
+	"\x06Trends\x121\n" +
+	"\bbacklogs\x18\x01 \x03(\v2\x15.quoral.v1.JobBacklogR\bbacklogs\x126\n" +
+	"\vwrite_pause\x18\x02 \x01(\v2\x15.quoral.v1.WritePauseR\n" +
+	"writePause\x12<\n" +
+	"\rdisk_forecast\x18\x03 \x01(\v2\x17.quoral.v1.DiskForecastR\fdiskForecast\"^\n" +
+	"\n" +
+	"JobBacklog\x12\x12\n" +
+	"\x04work\x18\x01 \x01(\tR\x04work\x12\x1b\n" +
+	"\toldest_ms\x18\x02 \x01(\x04R\boldestMs\x12\x1f\n" +
+	"\vworkable_ms\x18\x03 \x01(\x04R\n" +
+	"workableMs\":\n" +
+	"\n" +
+	"WritePause\x12\x18\n" +
+	"\apercent\x18\x01 \x01(\rR\apercent\x12\x12\n" +
+	"\x04work\x18\x02 \x01(\tR\x04work\"P\n" +
+	"\fDiskForecast\x12\"\n" +
+	"\rbytes_per_day\x18\x01 \x01(\x04R\vbytesPerDay\x12\x1c\n" +
+	"\n" +
+	"full_in_ms\x18\x02 \x01(\x04R\bfullInMs\"\x86\x01\n" +
+	"\fKeyspaceSize\x12\x1b\n" +
+	"\tlive_rows\x18\x01 \x01(\x04R\bliveRows\x12\x1b\n" +
+	"\tdead_rows\x18\x02 \x01(\x04R\bdeadRows\x12\x1d\n" +
+	"\n" +
+	"live_bytes\x18\x03 \x01(\x04R\tliveBytes\x12\x1d\n" +
+	"\n" +
+	"dead_bytes\x18\x04 \x01(\x04R\tdeadBytes\"\xea\x02\n" +
 	"\fNodeSecurity\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12.\n" +
@@ -5196,7 +5561,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\fuses_new_key\x18\a \x01(\bR\n" +
 	"usesNewKey\x126\n" +
 	"\x17certificate_lifetime_ms\x18\b \x01(\x04R\x15certificateLifetimeMs\x12/\n" +
-	"\x13certificate_problem\x18\t \x01(\tR\x12certificateProblem\"\x87\x01\n" +
+	"\x13certificate_problem\x18\t \x01(\tR\x12certificateProblem\"\xb4\x01\n" +
 	"\x0fKeyspaceService\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x1e\n" +
 	"\n" +
@@ -5205,7 +5570,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\rR\adamaged\"\x83\x06\n" +
+	"\adamaged\x18\x04 \x01(\rR\adamaged\x12+\n" +
+	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\x83\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -5385,7 +5751,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\fsilent_names\x18\x03 \x03(\tR\vsilentNames\":\n" +
 	"\x0eWorkersRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05begin\x18\x02 \x01(\tR\x05begin\"\xe4\x01\n" +
+	"\x05begin\x18\x02 \x01(\tR\x05begin\"\xe4\x02\n" +
 	"\x06Worker\x12\x12\n" +
 	"\x04work\x18\x01 \x01(\tR\x04work\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +
@@ -5394,8 +5760,14 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x04unit\x18\x05 \x01(\tR\x04unit\x12+\n" +
 	"\x0ffinished_ago_ms\x18\x06 \x01(\x04H\x00R\rfinishedAgoMs\x88\x01\x01\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
-	"\twaits_for\x18\b \x03(\tR\bwaitsForB\x12\n" +
-	"\x10_finished_ago_ms\"\x81\x01\n" +
+	"\twaits_for\x18\b \x03(\tR\bwaitsFor\x12\"\n" +
+	"\n" +
+	"backlog_ms\x18\t \x01(\x04H\x01R\tbacklogMs\x88\x01\x01\x123\n" +
+	"\x13workable_backlog_ms\x18\n" +
+	" \x01(\x04H\x02R\x11workableBacklogMs\x88\x01\x01B\x12\n" +
+	"\x10_finished_ago_msB\r\n" +
+	"\v_backlog_msB\x16\n" +
+	"\x14_workable_backlog_ms\"\x81\x01\n" +
 	"\vNodeWorkers\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -5500,7 +5872,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -5526,45 +5898,50 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*FinishedRequests)(nil),       // 21: quoral.v1.FinishedRequests
 	(*RecentFailures)(nil),         // 22: quoral.v1.RecentFailures
 	(*NodeStatus)(nil),             // 23: quoral.v1.NodeStatus
-	(*NodeSecurity)(nil),           // 24: quoral.v1.NodeSecurity
-	(*KeyspaceService)(nil),        // 25: quoral.v1.KeyspaceService
-	(*StatusResponse)(nil),         // 26: quoral.v1.StatusResponse
-	(*SiteStatus)(nil),             // 27: quoral.v1.SiteStatus
-	(*UnbuiltIndex)(nil),           // 28: quoral.v1.UnbuiltIndex
-	(*LastBackup)(nil),             // 29: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 30: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 31: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 32: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 33: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 34: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 35: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 36: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 37: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 38: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 39: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 40: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 41: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 42: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 43: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 44: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 45: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 46: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 47: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 48: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 49: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 50: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 51: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 52: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 53: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 54: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 55: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 56: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 57: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 58: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 59: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 60: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 61: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 62: quoral.v1.MissingNode
+	(*Trends)(nil),                 // 24: quoral.v1.Trends
+	(*JobBacklog)(nil),             // 25: quoral.v1.JobBacklog
+	(*WritePause)(nil),             // 26: quoral.v1.WritePause
+	(*DiskForecast)(nil),           // 27: quoral.v1.DiskForecast
+	(*KeyspaceSize)(nil),           // 28: quoral.v1.KeyspaceSize
+	(*NodeSecurity)(nil),           // 29: quoral.v1.NodeSecurity
+	(*KeyspaceService)(nil),        // 30: quoral.v1.KeyspaceService
+	(*StatusResponse)(nil),         // 31: quoral.v1.StatusResponse
+	(*SiteStatus)(nil),             // 32: quoral.v1.SiteStatus
+	(*UnbuiltIndex)(nil),           // 33: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 34: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 35: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 36: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 37: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 38: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 39: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 40: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 41: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 42: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 43: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 44: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 45: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 46: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 47: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 48: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 49: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 50: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 51: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 52: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 53: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 54: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 55: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 56: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 57: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 58: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 59: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 60: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 61: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 62: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 63: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 64: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 65: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 66: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 67: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -5573,7 +5950,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	34, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	39, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -5586,66 +5963,71 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	18, // 16: quoral.v1.NodeStatus.damage:type_name -> quoral.v1.Damage
 	19, // 17: quoral.v1.NodeStatus.tombstones:type_name -> quoral.v1.DueTombstones
 	21, // 18: quoral.v1.NodeStatus.finished:type_name -> quoral.v1.FinishedRequests
-	24, // 19: quoral.v1.NodeStatus.security:type_name -> quoral.v1.NodeSecurity
+	29, // 19: quoral.v1.NodeStatus.security:type_name -> quoral.v1.NodeSecurity
 	22, // 20: quoral.v1.NodeStatus.failed_reads:type_name -> quoral.v1.RecentFailures
 	22, // 21: quoral.v1.NodeStatus.failed_writes:type_name -> quoral.v1.RecentFailures
-	23, // 22: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
-	25, // 23: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
-	13, // 24: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	29, // 25: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	28, // 26: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
-	27, // 27: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
-	31, // 28: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	32, // 29: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	34, // 30: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	34, // 31: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	34, // 32: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	34, // 33: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	44, // 34: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	47, // 35: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	50, // 36: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	51, // 37: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	54, // 38: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	55, // 39: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	59, // 40: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	59, // 41: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	60, // 42: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	62, // 43: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	61, // 44: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	61, // 45: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 46: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	30, // 47: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	35, // 48: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	37, // 49: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	39, // 50: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	41, // 51: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	43, // 52: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	46, // 53: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	53, // 54: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	49, // 55: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	57, // 56: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 57: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 58: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 59: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	26, // 60: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	33, // 61: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	36, // 62: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	38, // 63: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	40, // 64: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	42, // 65: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	45, // 66: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	48, // 67: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	56, // 68: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	52, // 69: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	58, // 70: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 71: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 72: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 73: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	60, // [60:74] is the sub-list for method output_type
-	46, // [46:60] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	24, // 22: quoral.v1.NodeStatus.trends:type_name -> quoral.v1.Trends
+	25, // 23: quoral.v1.Trends.backlogs:type_name -> quoral.v1.JobBacklog
+	26, // 24: quoral.v1.Trends.write_pause:type_name -> quoral.v1.WritePause
+	27, // 25: quoral.v1.Trends.disk_forecast:type_name -> quoral.v1.DiskForecast
+	28, // 26: quoral.v1.KeyspaceService.size:type_name -> quoral.v1.KeyspaceSize
+	23, // 27: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
+	30, // 28: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
+	13, // 29: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
+	34, // 30: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	33, // 31: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	32, // 32: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
+	36, // 33: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	37, // 34: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	39, // 35: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	39, // 36: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	39, // 37: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	39, // 38: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	49, // 39: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	52, // 40: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	55, // 41: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	56, // 42: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	59, // 43: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	60, // 44: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	64, // 45: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	64, // 46: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	65, // 47: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	67, // 48: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	66, // 49: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	66, // 50: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 51: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	35, // 52: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	40, // 53: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	42, // 54: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	44, // 55: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	46, // 56: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	48, // 57: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	51, // 58: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	58, // 59: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	54, // 60: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	62, // 61: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 62: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 63: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 64: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	31, // 65: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	38, // 66: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	41, // 67: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	43, // 68: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	45, // 69: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	47, // 70: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	50, // 71: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	53, // 72: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	61, // 73: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	57, // 74: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	63, // 75: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 76: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 77: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 78: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	65, // [65:79] is the sub-list for method output_type
+	51, // [51:65] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -5664,18 +6046,18 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[42].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[55].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[65].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   63,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,4 +1,4 @@
-//! The description of a table. Its item counts and sizes are always 0, as they are at Amazon in the first hours of a table.
+//! The description of a table. Its item count and its size are estimates, and those of its indexes are always 0.
 
 use std::collections::BTreeSet;
 
@@ -21,10 +21,15 @@ pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
 }
 
 pub async fn of(call: &Call, table: &KnownTable) -> Value {
-    let building = call.node.building_indexes(table.map.clone(), table.id).await;
+    let (building, size) =
+        tokio::join!(call.node.building_indexes(table.map.clone(), table.id), call.node.size_of(table.id));
     let is_creating = table.is_restoring()
         || table.schema.indexes.iter().any(|index| !index.is_added && building.contains(&index.name));
-    with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &building)
+    let mut description =
+        with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &building);
+    description["ItemCount"] = size.live_rows.into();
+    description["TableSizeBytes"] = size.live_bytes.into();
+    description
 }
 
 pub fn of_deleted(call: &Call, table: &KnownTable) -> Value {

@@ -20,6 +20,7 @@ use crate::telemetry::history::{ClusterHistory, HistorySlot, SLOT_MS};
 use crate::telemetry::workers::WorkReport;
 use crate::types::ids::NodeId;
 use crate::types::policy::Keyspace;
+use crate::types::time::millis;
 
 /// More segments would be thinner than two pixels.
 const RING_SEGMENTS: usize = 256;
@@ -71,8 +72,16 @@ pub async fn gather(
 }
 
 fn job(job: &WorkReport) -> Value {
-    let WorkReport { work, state, done, left, unit, reason, .. } = job;
-    json!({ "work": work, "state": state, "done": done, "left": left, "unit": unit, "reason": reason })
+    let WorkReport { work, state, done, left, unit, reason, backlog, .. } = job;
+    json!({
+        "work": work,
+        "state": state,
+        "done": done,
+        "left": left,
+        "unit": unit,
+        "reason": reason,
+        "backlog_ms": backlog.map(|backlog| millis(backlog.oldest)),
+    })
 }
 
 fn policy(map: &ClusterMap, keyspace: &Keyspace) -> Value {

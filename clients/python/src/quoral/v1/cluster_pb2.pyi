@@ -258,7 +258,7 @@ class RecentFailures(_message.Message):
     def __init__(self, count: _Optional[int] = ..., first_ago_ms: _Optional[int] = ..., last_ago_ms: _Optional[int] = ..., keyspace: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes", "trends")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -288,6 +288,7 @@ class NodeStatus(_message.Message):
     SECURITY_FIELD_NUMBER: _ClassVar[int]
     FAILED_READS_FIELD_NUMBER: _ClassVar[int]
     FAILED_WRITES_FIELD_NUMBER: _ClassVar[int]
+    TRENDS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -317,7 +318,56 @@ class NodeStatus(_message.Message):
     security: NodeSecurity
     failed_reads: RecentFailures
     failed_writes: RecentFailures
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ...) -> None: ...
+    trends: Trends
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ..., trends: _Optional[_Union[Trends, _Mapping]] = ...) -> None: ...
+
+class Trends(_message.Message):
+    __slots__ = ("backlogs", "write_pause", "disk_forecast")
+    BACKLOGS_FIELD_NUMBER: _ClassVar[int]
+    WRITE_PAUSE_FIELD_NUMBER: _ClassVar[int]
+    DISK_FORECAST_FIELD_NUMBER: _ClassVar[int]
+    backlogs: _containers.RepeatedCompositeFieldContainer[JobBacklog]
+    write_pause: WritePause
+    disk_forecast: DiskForecast
+    def __init__(self, backlogs: _Optional[_Iterable[_Union[JobBacklog, _Mapping]]] = ..., write_pause: _Optional[_Union[WritePause, _Mapping]] = ..., disk_forecast: _Optional[_Union[DiskForecast, _Mapping]] = ...) -> None: ...
+
+class JobBacklog(_message.Message):
+    __slots__ = ("work", "oldest_ms", "workable_ms")
+    WORK_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_MS_FIELD_NUMBER: _ClassVar[int]
+    WORKABLE_MS_FIELD_NUMBER: _ClassVar[int]
+    work: str
+    oldest_ms: int
+    workable_ms: int
+    def __init__(self, work: _Optional[str] = ..., oldest_ms: _Optional[int] = ..., workable_ms: _Optional[int] = ...) -> None: ...
+
+class WritePause(_message.Message):
+    __slots__ = ("percent", "work")
+    PERCENT_FIELD_NUMBER: _ClassVar[int]
+    WORK_FIELD_NUMBER: _ClassVar[int]
+    percent: int
+    work: str
+    def __init__(self, percent: _Optional[int] = ..., work: _Optional[str] = ...) -> None: ...
+
+class DiskForecast(_message.Message):
+    __slots__ = ("bytes_per_day", "full_in_ms")
+    BYTES_PER_DAY_FIELD_NUMBER: _ClassVar[int]
+    FULL_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    bytes_per_day: int
+    full_in_ms: int
+    def __init__(self, bytes_per_day: _Optional[int] = ..., full_in_ms: _Optional[int] = ...) -> None: ...
+
+class KeyspaceSize(_message.Message):
+    __slots__ = ("live_rows", "dead_rows", "live_bytes", "dead_bytes")
+    LIVE_ROWS_FIELD_NUMBER: _ClassVar[int]
+    DEAD_ROWS_FIELD_NUMBER: _ClassVar[int]
+    LIVE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DEAD_BYTES_FIELD_NUMBER: _ClassVar[int]
+    live_rows: int
+    dead_rows: int
+    live_bytes: int
+    dead_bytes: int
+    def __init__(self, live_rows: _Optional[int] = ..., dead_rows: _Optional[int] = ..., live_bytes: _Optional[int] = ..., dead_bytes: _Optional[int] = ...) -> None: ...
 
 class NodeSecurity(_message.Message):
     __slots__ = ("mode", "keys", "old_key_connections", "certificate_expires_ms", "beyond_loopback", "problem", "uses_new_key", "certificate_lifetime_ms", "certificate_problem")
@@ -342,16 +392,18 @@ class NodeSecurity(_message.Message):
     def __init__(self, mode: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., old_key_connections: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., beyond_loopback: bool = ..., problem: _Optional[str] = ..., uses_new_key: bool = ..., certificate_lifetime_ms: _Optional[int] = ..., certificate_problem: _Optional[str] = ...) -> None: ...
 
 class KeyspaceService(_message.Message):
-    __slots__ = ("keyspace", "unreadable", "unwritable", "damaged")
+    __slots__ = ("keyspace", "unreadable", "unwritable", "damaged", "size")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     UNREADABLE_FIELD_NUMBER: _ClassVar[int]
     UNWRITABLE_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     unreadable: int
     unwritable: int
     damaged: int
-    def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ...) -> None: ...
+    size: KeyspaceSize
+    def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ..., size: _Optional[_Union[KeyspaceSize, _Mapping]] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
     __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites")
@@ -690,7 +742,7 @@ class WorkersRequest(_message.Message):
     def __init__(self, node: _Optional[str] = ..., begin: _Optional[str] = ...) -> None: ...
 
 class Worker(_message.Message):
-    __slots__ = ("work", "state", "done", "left", "unit", "finished_ago_ms", "reason", "waits_for")
+    __slots__ = ("work", "state", "done", "left", "unit", "finished_ago_ms", "reason", "waits_for", "backlog_ms", "workable_backlog_ms")
     WORK_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
@@ -699,6 +751,8 @@ class Worker(_message.Message):
     FINISHED_AGO_MS_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
+    WORKABLE_BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
     work: str
     state: str
     done: int
@@ -707,7 +761,9 @@ class Worker(_message.Message):
     finished_ago_ms: int
     reason: str
     waits_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, work: _Optional[str] = ..., state: _Optional[str] = ..., done: _Optional[int] = ..., left: _Optional[int] = ..., unit: _Optional[str] = ..., finished_ago_ms: _Optional[int] = ..., reason: _Optional[str] = ..., waits_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    backlog_ms: int
+    workable_backlog_ms: int
+    def __init__(self, work: _Optional[str] = ..., state: _Optional[str] = ..., done: _Optional[int] = ..., left: _Optional[int] = ..., unit: _Optional[str] = ..., finished_ago_ms: _Optional[int] = ..., reason: _Optional[str] = ..., waits_for: _Optional[_Iterable[str]] = ..., backlog_ms: _Optional[int] = ..., workable_backlog_ms: _Optional[int] = ...) -> None: ...
 
 class NodeWorkers(_message.Message):
     __slots__ = ("node_id", "name", "workers", "problem")

@@ -23,6 +23,8 @@ const REASONS_SHOWN = 12;
 const OLD_BACKUP_MS = 26 * 3_600_000;
 /** The same lag as in the verdict, and in the alert QuoralSiteBehind. */
 const FAR_BEHIND_MS = 60_000;
+/** The same time as in the alert QuoralDiskFillsSoon. */
+const FULL_SOON_MS = 2 * 86_400_000;
 
 /** @param {{name: string}[]} nodes */
 const are = (nodes) => `${names(nodes)} ${nodes.length === 1 ? "is" : "are"}`;
@@ -93,6 +95,7 @@ function ofNodes(data) {
 function ofDisks(data) {
   const { status: { nodes }, notes, details } = data;
   const crowded = nodes.filter((node) => !node.disk_full && isCrowded(data, node));
+  const fullIn = Math.min(...nodes.map((node) => node.trends?.disk_forecast?.full_in_ms ?? Infinity));
   const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable || node.damage?.lost_ranges);
   const heal = damaged.some((node) => node.damage?.ranges_without_copy)
     ? "No replica has all of these keys. Abandon them with `quoral give-up`, and restore them from a backup."
@@ -107,6 +110,18 @@ function ofDisks(data) {
     crowded.length > 0 && {
       topic: "crowded", level: "warn", section: "A disk is full", title: `${are(crowded)} low on disk space`, advice: makeRoom,
       why: crowded.map((node) => `${node.name} has ${size(details[node.node_id]?.disk?.free ?? 0)} free, and ${size(node.disk_bytes)} of data`),
+    },
+    notes.forecasts && {
+      topic: "forecasts", level: fullIn < FULL_SOON_MS ? "warn" : "note", section: "Disk usage grows, or is uneven",
+      title: `A disk is full in about ${duration(fullIn)}`, advice: "Look for dead rows under “Keyspaces”, or add disk space.",
+    },
+    notes.slowdown && {
+      topic: "slowdown", level: "warn", section: "Writes are slowed down",
+      title: "Writes are slowed down", advice: "Removal can't keep up with them. If this lasts, add nodes.",
+    },
+    notes.backlogs && {
+      topic: "backlogs", level: "note", section: "Tombstones are not purged",
+      title: "Background jobs have due work", advice: "`quoral workers` shows what they do, or wait for.",
     },
     notes.refills && {
       topic: "refills", level: "busy", section: "A disk is lost",

@@ -84,6 +84,7 @@ export function nodeDetails(data, id) {
     "Zone": node.zone,
     "Owns": `${percent(node.ownership)} of all replicas, ${size(node.disk_bytes)}`,
     "Disk": diskCell(data, node),
+    "Disk full in": node.trends?.disk_forecast && `about ${duration(node.trends.disk_forecast.full_in_ms)}`,
     "Reads": requests && `${number(requests.reads)}/s, p50 ${latency(requests.read_p50)}, p99 ${latency(requests.read_p99)}`,
     "Writes": requests && `${number(requests.writes)}/s, p50 ${latency(requests.write_p50)}, p99 ${latency(requests.write_p99)}`,
     "Failed": requests && `${number(requests.failed)}/s`,
@@ -95,12 +96,12 @@ export function nodeDetails(data, id) {
     "Durability": node.durability,
     "Id": node.node_id,
   }).filter(([, value]) => value);
-  const rows = jobs.map(({ work, state, done, left, unit, reason }) =>
-    [work, state, left > 0 && `${number(done)} of ${number(done + left)} ${unit}`, prose(reason)]);
+  const rows = jobs.map(({ work, state, done, left, unit, reason, backlog_ms }) =>
+    [work, state, left > 0 && `${number(done)} of ${number(done + left)} ${unit}`, !!backlog_ms && duration(backlog_ms), prose(reason)]);
   return [
     h("h2", { id: "dialog-title" }, `${node.name} `, badge(...stateOf(data, node))),
     node.problem && h("p", { class: "warn tinted" }, prose(`${node.name} ${node.problem}`)),
     h("dl", {}, facts.flatMap(([name, value]) => [h("dt", {}, name), h("dd", {}, value)])),
-    rows.length ? table("Background jobs", ["Job", "State", "Progress", "Why"], rows) : muted("It reports no background work."),
+    rows.length ? table("Background jobs", ["Job", "State", "Progress", "Due for", "Why"], rows) : muted("It reports no background work."),
   ];
 }

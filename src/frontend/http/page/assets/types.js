@@ -26,7 +26,7 @@
  * @property {number} partitions
  * @property {boolean} refusing
  * @property {Member[]} nodes
- * @property {{name: string, unreadable: number, unwritable: number, damaged?: number}[]} keyspaces
+ * @property {{name: string, unreadable: number, unwritable: number, damaged?: number, size?: Size | null}[]} keyspaces
  * @property {{keyspace: string, age_ms: number}[]} backups
  * @property {{keyspace: string, name: string, lag_ms: number, incoming_lag_ms: number}[]} sites
  * @property {string[]} restoring
@@ -57,6 +57,7 @@
  * @property {{trees: number, done: number} | null} refill
  * @property {{waiting: number, unreadable: boolean, lost_ranges: number, ranges_without_copy: number} | null} damage
  * @property {{mode: string} | null} security
+ * @property {{disk_forecast: {full_in_ms: number} | null} | null} [trends]
  */
 
 /**
@@ -70,7 +71,8 @@
  */
 
 /** @typedef {{disk: {size: number, free: number} | null, requests: Point | null, jobs: Job[]}} Details */
-/** @typedef {{work: string, state: string, done: number, left: number, unit: string, reason: string}} Job */
+/** @typedef {{work: string, state: string, done: number, left: number, unit: string, reason: string, backlog_ms?: number | null}} Job */
+/** @typedef {Record<"live_rows" | "dead_rows" | "live_bytes" | "dead_bytes", number>} Size */
 /** @typedef {{conflicts: string, n: number, r: number, w: number, sloppy: boolean, ttl_ms: number | null, feed: boolean}} Policy */
 
 /**

@@ -1,0 +1,219 @@
+//! Estimates how many live and dead rows this node has of each keyspace, and their bytes.
+//!
+//! The Merkle trees count the records of each region. A sample gives the share of dead ones and the size of a row
+//! (`src/replica/sample.rs`). It is spread over the regions by their counts, so a huge partition key gets its weight.
+//!
+//! Invariants:
+//! 1. A round takes less than twice [`SAMPLE_ROWS`] rows, whatever the number and the size of the keyspaces. The oldest sample is
+//!    renewed first.
+//! 2. An empty keyspace is never read. Any other is read once an hour while its rows neither change nor expire.
+//!
+//! Caveat: the counts are too low while trees are rebuilt after a crash.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::antientropy::forest::Forest;
+use crate::antientropy::tree::{REGION_BITS, Region};
+use crate::node::admission::Admission;
+use crate::node::host::env::{Clock, CommitMode};
+use crate::node::store::Committer;
+use crate::replica::sample::Sample;
+use crate::ring::layout::ClusterMap;
+use crate::ring::preflist::{is_home, with_same_homes};
+use crate::telemetry::metrics::Metrics;
+use crate::types::hash;
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
+use crate::types::limits::{SAMPLE_BYTES, SAMPLE_ROWS};
+use crate::types::sizes::{Holding, Holdings, KeyspaceSize};
+use crate::types::time::Mono;
+
+/// The pause between two rounds.
+const ROUND_PAUSE: Duration = Duration::from_secs(5);
+/// How long a sample is used if the rows may have changed since, and if nothing says so.
+const CHANGING_SAMPLE_LASTS: Duration = Duration::from_secs(30);
+const QUIET_SAMPLE_LASTS: Duration = Duration::from_secs(3_600);
+
+/// The job, with what it uses of the node.
+pub struct Census {
+    pub me: NodeId,
+    pub map: watch::Receiver<Arc<ClusterMap>>,
+    pub committer: Committer,
+    pub admission: Arc<Admission>,
+    pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
+    pub mode: CommitMode,
+    /// Gets the estimates after each round.
+    pub holdings: watch::Sender<Holdings>,
+}
+
+/// The records of one keyspace, in the partitions of which this node is a home replica.
+#[derive(Default)]
+struct Count {
+    /// The partitions in their order. Keyspaces with the same homes share the list.
+    homes: Arc<Vec<PartitionId>>,
+    records: u64,
+}
+
+/// The last sample of a keyspace.
+struct Taken {
+    sample: Sample,
+    at: Mono,
+    /// The number of records at that time.
+    records: u64,
+}
+
+impl Taken {
+    fn is_outdated(&self, records: u64, now: Mono, last_busy: Mono) -> bool {
+        let may_change = self.sample.expires || self.at <= last_busy || records != self.records;
+        let lasts = if may_change { CHANGING_SAMPLE_LASTS } else { QUIET_SAMPLE_LASTS };
+        now >= self.at + lasts || records.abs_diff(self.records) > self.records / 4
+    }
+}
+
+/// A region of a Merkle tree that is not empty.
+struct Stratum {
+    tree: TreeId,
+    slots: (u16, u16),
+    records: u64,
+}
+
+/// What the job remembers between its rounds.
+#[derive(Default)]
+struct Memory {
+    samples: BTreeMap<KeyspaceId, Taken>,
+    /// When the node was last seen to work for clients.
+    last_busy: Mono,
+}
+
+impl Census {
+    /// Runs for as long as the node does.
+    pub async fn run(self) {
+        let census = Arc::new(self);
+        let mut memory = Memory::default();
+        loop {
+            let job = census.clone();
+            let round = move || {
+                job.round(&mut memory);
+                memory
+            };
+            let Some(after) = census.mode.run_apart(round).await else { return };
+            memory = after;
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    fn round(&self, memory: &mut Memory) {
+        let map = self.map.borrow().clone();
+        let now = self.clock.mono();
+        if self.admission.was_busy_within(2 * ROUND_PAUSE) {
+            memory.last_busy = now;
+        }
+        let counts = self.count(&map);
+        memory.samples.retain(|id, _| counts.get(id).is_some_and(|count| count.records > 0));
+        let mut due = Vec::new();
+        for (id, count) in counts.iter().filter(|(_, count)| count.records > 0) {
+            let taken = memory.samples.get(id);
+            if taken.is_none_or(|taken| taken.is_outdated(count.records, now, memory.last_busy)) {
+                due.push((taken.map(|taken| taken.at), *id));
+            }
+        }
+        due.sort();
+        let mut rows = 0;
+        for (_, id) in due {
+            let count = &counts[&id];
+            let sample = self.sample(id, count, now);
+            memory.samples.insert(id, Taken { sample, at: now, records: count.records });
+            rows += count.records.min(SAMPLE_ROWS);
+            if rows >= SAMPLE_ROWS || sample.size.bytes() >= SAMPLE_BYTES {
+                break;
+            }
+        }
+        self.publish(&map, &counts, &memory.samples);
+    }
+
+    fn count(&self, map: &ClusterMap) -> BTreeMap<KeyspaceId, Count> {
+        let mut counts = BTreeMap::new();
+        for group in with_same_homes(map) {
+            let homes = map.partitions.all().filter(|partition| is_home(map, group[0], *partition, self.me));
+            let homes = Arc::new(Vec::from_iter(homes));
+            counts.extend(group.iter().map(|of| (of.id, Count { homes: homes.clone(), records: 0 })));
+        }
+        // Writes wait for the forest's lock, so it is not held for all trees at once.
+        for trees in self.committer.with_forest(Forest::tree_ids).chunks(256) {
+            self.committer.with_forest(|forest| {
+                for id in trees {
+                    if let Some(count) = counts.get_mut(&id.keyspace)
+                        && count.homes.binary_search(&id.partition).is_ok()
+                    {
+                        count.records += forest.tree(*id).map_or(0, |tree| tree.items());
+                    }
+                }
+            });
+        }
+        counts
+    }
+
+    fn strata(&self, id: TreeId) -> Vec<Stratum> {
+        self.committer.with_forest(|forest| {
+            let Some(tree) = forest.tree(id) else { return Vec::new() };
+            let stratum = |number| {
+                let records = tree.region(number)?.items();
+                (records > 0).then(|| Stratum { tree: id, slots: Region::slots(number), records })
+            };
+            (0..1 << REGION_BITS).filter_map(stratum).collect()
+        })
+    }
+
+    /// Reads all rows of a small keyspace, and rows at even distances of a larger one.
+    fn sample(&self, keyspace: KeyspaceId, count: &Count, now: Mono) -> Sample {
+        let storage = self.committer.storage();
+        let wall = self.clock.wall();
+        let random =
+            |probe: u64| u64::from_be_bytes(hash::of([now.0, probe].map(u64::to_be_bytes).as_flattened()));
+        let distance = count.records.div_ceil(SAMPLE_ROWS);
+        let mut sample = Sample::default();
+        let mut probes = 0;
+        let mut passed = 0;
+        let offset = random(u64::MAX) % distance;
+        let strata = count.homes.iter().flat_map(|&partition| self.strata(TreeId { partition, keyspace }));
+        // Errors are ignored: the rows that can be read give the estimate, and the scrub reports damage.
+        for Stratum { tree, slots, records } in strata {
+            passed += records;
+            if distance == 1 && passed <= SAMPLE_ROWS && sample.size.bytes() < SAMPLE_BYTES {
+                let _ = sample.add_first(storage, tree, slots, records, wall);
+                probes = passed;
+            }
+            while offset + probes * distance < passed
+                && probes < SAMPLE_ROWS
+                && sample.size.bytes() < SAMPLE_BYTES
+            {
+                let _ = sample.probe(storage, tree, slots, random(probes), wall);
+                probes += 1;
+            }
+        }
+        sample
+    }
+
+    fn publish(
+        &self,
+        map: &ClusterMap,
+        counts: &BTreeMap<KeyspaceId, Count>,
+        samples: &BTreeMap<KeyspaceId, Taken>,
+    ) {
+        let mut holdings = Holdings::new();
+        for (id, count) in counts {
+            let size = samples.get(id).map_or(KeyspaceSize::default(), |taken| taken.sample.size);
+            if count.records == 0 || size.rows() > 0 {
+                let size = size.scaled(size.rows(), count.records);
+                holdings.insert(*id, Holding { partitions: count.homes.len() as u32, size });
+            }
+        }
+        let named = map.keyspaces.iter().filter_map(|of| Some((of.name.clone(), holdings.get(&of.id)?.size)));
+        self.metrics.keyspaces.set_sizes(named.collect());
+        self.holdings.send_replace(holdings);
+    }
+}
