@@ -12,7 +12,7 @@
 //! 4. If a node has too many records for a list, its children are compared, below a leaf by the fingerprints
 //!    of the records. The same is done if a list was answered only in part and hardly any of it could be
 //!    repaired. If there is nothing below the node, that part is left out, and the exchange does not count as
-//!    complete.
+//!    complete. If the cluster's level allows it, the driver lists such a leaf in parts instead (`ranges.rs`).
 //! 5. The exchange ends when nothing is left to compare, or at the first failure. The next exchange finds
 //!    what was not repaired, because the trees still differ there.
 //!
@@ -30,6 +30,7 @@ use super::tree::{LEAF_BITS, Salt, Sum, TreeNode};
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::storage::StorageError;
+use crate::storage::span::successor;
 use crate::types::ids::TreeId;
 use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
@@ -304,15 +305,30 @@ pub struct ItemsCompared {
     /// The records of this replica that are not on the list.
     pub extra: Vec<UnlistedRecord>,
     /// The records on the list that this replica does not have, by their positions in the list. Empty unless
-    /// `whole` is set.
+    /// `whole` or `next` is set.
     pub lacking: Vec<usize>,
     /// Whether this replica has read all its records under the tree node.
     pub whole: bool,
+    /// If this replica has stopped within a range of keys, the result is complete for the keys before this one.
+    pub next: Option<Vec<u8>>,
 }
 
 /// Compares the other replica's list of a tree node with the records of this replica. Stops when `most`
 /// records are found that are not on the list.
 pub fn compare_items(
+    records: &dyn Records,
+    tree_id: TreeId,
+    node: TreeNode,
+    theirs: &[u64],
+    most: usize,
+    salt: Salt,
+) -> Result<ItemsCompared, StorageError> {
+    let compared = compare_in_order(records, tree_id, node, theirs, most, salt)?;
+    Ok(if compared.whole { compared } else { ItemsCompared { lacking: Vec::new(), next: None, ..compared } })
+}
+
+/// Does the same as [`compare_items`], but also says where it has stopped. All listed records from there on count as lacking.
+pub fn compare_in_order(
     records: &dyn Records,
     tree_id: TreeId,
     node: TreeNode,
@@ -330,15 +346,16 @@ pub fn compare_items(
             compared.extra.push(UnlistedRecord { key: record.key_fingerprint(salt), stamp: record.stamp });
         }
         compared.whole = compared.extra.len() < most;
+        if !compared.whole {
+            compared.next = Some(successor(&record.storage_key));
+        }
         compared.whole
     })?;
     if canary::is_on(Canary::RecordForgotten) {
         compared.extra.pop();
     }
-    if compared.whole {
-        let lacking = theirs.iter().enumerate().filter(|(_, item)| unseen.contains(item));
-        compared.lacking = lacking.map(|(at, _)| at).collect();
-    }
+    let lacking = theirs.iter().enumerate().filter(|(_, item)| unseen.contains(item));
+    compared.lacking = lacking.map(|(at, _)| at).collect();
     Ok(compared)
 }
 

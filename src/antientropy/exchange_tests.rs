@@ -154,6 +154,7 @@ fn the_newer_version_travels_and_what_is_too_new_does_not() {
         extra: vec![extra(1, 4), extra(2, 6), extra(4, 6), extra(7, 3), extra(8, 60)],
         lacking: vec![0, 1, 2, 3],
         whole: true,
+        next: None,
     };
     let settling = Settling { after: Stamp(40), until: Stamp(70), awaited: Stamp(55) };
     let resolved = resolve(Conflicts::Lww, &mine, salt(), &answer, &settling);

@@ -8,8 +8,8 @@
 //! 2. From time to time two replicas compare the roots of their trees.
 //! 3. If the roots differ, the state machine in `exchange` compares the nodes below them, down to where few
 //!    records are left. It lists those, fetches the records that are newer on the other replica, and sends
-//!    the records that are newer here.
-//! 4. `records` reads the records of a node of a tree from storage.
+//!    the records that are newer here. They travel in pages, at the speed that `pace` allows.
+//! 4. `records` reads the records of a node of a tree from storage, and `ranges` divides a large leaf.
 //! 5. `proofs` remembers when two trees were last equal, and `engaged` which trees are being exchanged now.
 //!
 //! Every record that arrives is merged with the stored one, like any other write. So it does no harm if a
@@ -32,9 +32,11 @@ mod duties;
 pub mod engaged;
 pub mod exchange;
 pub mod forest;
+pub mod pace;
 pub mod pass;
 pub mod progress;
 pub mod proofs;
+pub mod ranges;
 pub mod rebuild;
 pub mod records;
 mod region_set;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::pace::CatchUp;
 use crate::types::ids::NodeId;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
@@ -83,6 +84,8 @@ pub struct Progress {
     pub bytes: u64,
     /// The last problem with each peer. One that is about no peer has the node's own id.
     pub problems: BTreeMap<NodeId, String>,
+    /// Whether the run finds records that a replica has missed.
+    pub catch_up: CatchUp,
     /// Whether the run has ended.
     pub over: bool,
 }

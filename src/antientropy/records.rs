@@ -1,12 +1,11 @@
 //! Reads the records of a node of a Merkle tree from storage.
 //!
-//! All sort keys of a partition key are in one leaf, so a leaf can have hundreds of megabytes, and an
-//! exchange asks for each of its 256 buckets several times. So the keys and fingerprints of such a leaf are
-//! kept in memory for a while ([`Leaves`]), without the values. The sum of the leaf shows whether they are
+//! All sort keys of a partition key are in one leaf, so a leaf can have hundreds of megabytes. It is then read in ranges of
+//! keys ([`Within`]). But below level 14 an exchange asks for each of its 256 buckets several times. So the keys and fingerprints
+//! of such a leaf are kept in memory for a while ([`Leaves`]), without the values. The sum of the leaf shows whether they are
 //! still right.
 
 use std::collections::VecDeque;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::forest::{Listed, SummaryOf};
 use super::tree::{RecordFingerprint, Sum, TreeNode, buckets};
+use crate::storage::span::Span;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
@@ -57,6 +57,30 @@ pub struct StoredRecords<'a> {
     pub summary_of: SummaryOf<'a>,
 }
 
+/// The storage keys that the records of a tree node can have.
+pub fn span_of(tree_id: TreeId, node: TreeNode) -> Span {
+    let (from, to) = schema::slot_range(tree_id.partition, tree_id.keyspace, node.slots());
+    Span { from, to: to.expect("the tag of records is not 0xff") }
+}
+
+/// A source that has only the stored records in a range of keys.
+pub struct Within<'a> {
+    pub stored: StoredRecords<'a>,
+    pub span: &'a Span,
+}
+
+impl Records for Within<'_> {
+    fn each(
+        &self,
+        tree_id: TreeId,
+        node: TreeNode,
+        take: &mut dyn FnMut(&Listed) -> bool,
+    ) -> Result<(), StorageError> {
+        let span = span_of(tree_id, node).within(self.span.bounds());
+        span.map_or(Ok(()), |span| self.stored.each_in(&span, node, take))
+    }
+}
+
 impl Records for StoredRecords<'_> {
     fn each(
         &self,
@@ -64,9 +88,19 @@ impl Records for StoredRecords<'_> {
         node: TreeNode,
         take: &mut dyn FnMut(&Listed) -> bool,
     ) -> Result<(), StorageError> {
-        let (from, to) = schema::slot_range(tree_id.partition, tree_id.keyspace, node.slots());
-        let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        self.storage.scan(Bound::Included(&from), to, false, &mut |key, value| {
+        self.each_in(&span_of(tree_id, node), node, take)
+    }
+}
+
+impl StoredRecords<'_> {
+    fn each_in(
+        &self,
+        span: &Span,
+        node: TreeNode,
+        take: &mut dyn FnMut(&Listed) -> bool,
+    ) -> Result<(), StorageError> {
+        let (from, to) = span.bounds();
+        self.storage.scan(from, to, false, &mut |key, value| {
             let summary = (self.summary_of)(key, value);
             let found = summary.map(|summary| (RecordFingerprint::of(key, summary.digest), summary.stamp));
             match found.filter(|(item, _)| node.has(*item)) {

@@ -80,6 +80,8 @@ pub struct Brings {
     pub rescues: bool,
     /// Whether the page of a scan may leave out dead rows (`src/quorum/omission.rs`).
     pub omissions: bool,
+    /// Whether anti-entropy compares a large leaf by ranges of keys (`src/antientropy/ranges.rs`).
+    pub leaf_ranges: bool,
 }
 
 impl ReleaseLevel {
@@ -129,6 +131,7 @@ impl ReleaseLevel {
             whole_backups: level >= 14,
             rescues: level >= 14,
             omissions: level >= 14,
+            leaf_ranges: level >= 14,
         }
     }
 }

@@ -158,14 +158,13 @@ pub const REAP_INTERVAL_MAX: Duration = Duration::from_secs(60);
 pub const REPAIR_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 /// The longest interval between anti-entropy comparisons that can be configured.
 pub const REPAIR_INTERVAL_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// How many bytes of anti-entropy messages a node sends in a second, unless the configuration sets another
-/// limit.
+/// How many bytes of anti-entropy messages a node sends in a second while it finds no missed writes. Any other
+/// configured rate holds always.
 pub const REPAIR_RATE_DEFAULT: u64 = 8 << 20;
 /// How many records the rebuild of the Merkle trees reads between two rests.
 pub const REBUILD_RECORDS: usize = 1_024;
-/// How many records an anti-entropy exchange sends to a peer at a time. So many records fit into one or two
-/// messages.
-pub const EXCHANGE_SENDS: usize = 64;
+/// The most records in a page that anti-entropy fetches or sends. They share a sync, and clients' writes wait behind them.
+pub const EXCHANGE_RECORDS: usize = 512;
 /// How many damaged records a node stores for people to examine.
 pub const QUARANTINE_ENTRIES: usize = 1_000;
 /// How many bytes of each damaged record a node stores for people to examine. That is enough to see what

@@ -412,6 +412,12 @@ pub struct CompareItems {
     pub nodes: ::prost::alloc::vec::Vec<TreeNode>,
     #[prost(fixed32, tag = "3")]
     pub salt: u32,
+    /// If `to_key` is set, there is one list, and it covers only the storage keys from `from_key` up to, but without,
+    /// `to_key`. From level 14 on.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub from_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub to_key: ::prost::bytes::Bytes,
 }
 /// Asks for the records of the keys with these fingerprints, as they are now.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -422,6 +428,11 @@ pub struct FetchItems {
     pub nodes: ::prost::alloc::vec::Vec<TreeNode>,
     #[prost(fixed32, tag = "3")]
     pub salt: u32,
+    /// If `to_key` is set, only this range of storage keys is searched, as in CompareItems.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub from_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub to_key: ::prost::bytes::Bytes,
 }
 /// Asks for the next records of a partition in the order of their keys, for a node that needs all of them (see
 /// src/rebalance/mod.rs). The keyspace is the operation's keyspace_id. An older node refuses this question as
@@ -807,13 +818,16 @@ pub struct ListCompared {
     #[prost(bytes = "bytes", tag = "1")]
     pub extra: ::prost::bytes::Bytes,
     /// For each record on the list: a bit that is set if the record is not here. The bits after the last one
-    /// that is set are left out. Empty unless `whole` is set.
+    /// that is set are left out. Empty unless `whole` or `next_key` is set.
     #[prost(bytes = "bytes", tag = "2")]
     pub lacking: ::prost::bytes::Bytes,
     /// Whether all records here were compared. If not, `extra` has only the first of those that are not on the
     /// list.
     #[prost(bool, tag = "3")]
     pub whole: bool,
+    /// Set if the question had a range of keys and `whole` is not set. The result is complete for the keys before this one.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub next_key: ::prost::bytes::Bytes,
 }
 /// The results for the first nodes of the question, as many as fit.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -10,7 +10,8 @@
 //! can be large. So the functions here must not be called on the threads of the async runtime.
 
 use super::own::OwnTrees;
-use crate::antientropy::exchange::{self, ItemsCompared, differing};
+use crate::antientropy::exchange::{self, ItemsCompared, LIST_ALL, differing};
+use crate::antientropy::records::Records;
 use crate::antientropy::tree::{Salt, TreeNode};
 use crate::node::cluster::ownership::check_tree;
 use crate::replica::fetch;
@@ -90,8 +91,14 @@ impl OwnTrees {
         map: &ClusterMap,
         request: &CompareLists,
     ) -> Result<Vec<ItemsCompared>, PeerRefusal> {
-        let CompareLists { tree, salt, lists } = request;
+        let CompareLists { tree, salt, lists, span } = request;
         self.enter(from, map, *tree, *salt)?;
+        if let (Some(span), [(leaf, theirs)]) = (span, &lists[..]) {
+            let compared = self.with_records_in(span, |records| {
+                exchange::compare_in_order(records, *tree, *leaf, theirs, LIST_ALL, *salt)
+            });
+            return Ok(vec![compared.map_err(storage_error)?]);
+        }
         let now = || self.clock.mono();
         let compared =
             self.with_records(false, |records| exchange::compare_lists(records, *tree, *salt, lists, &now));
@@ -106,7 +113,7 @@ impl OwnTrees {
         map: &ClusterMap,
         request: &FetchRecords,
     ) -> Result<PageBytes, PeerRefusal> {
-        let FetchRecords { tree, salt, nodes } = request;
+        let FetchRecords { tree, salt, nodes, span } = request;
         self.enter(from, map, *tree, *salt)?;
         let prefix = schema::range_prefix(tree.partition, tree.keyspace).len();
         let mut page = PageBytes::default();
@@ -115,14 +122,18 @@ impl OwnTrees {
             let mut wanted = wanted.clone();
             wanted.sort_unstable();
             let mut keys = Vec::new();
-            let found = self.with_records(true, |records| {
+            let search = |records: &dyn Records| {
                 records.each(*tree, *node, &mut |record| {
                     if wanted.binary_search(&record.key_fingerprint(*salt)).is_ok() {
                         keys.push(record.storage_key.clone());
                     }
                     keys.len() < wanted.len()
                 })
-            });
+            };
+            let found = match span {
+                Some(span) => self.with_records_in(span, search),
+                None => self.with_records(true, search),
+            };
             found.map_err(storage_error)?;
             for key in keys {
                 let Ok(Some(copy)) = fetch::fetch(self.committer.storage(), &key) else { continue };

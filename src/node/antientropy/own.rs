@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::antientropy::engaged::Engaged;
 use crate::antientropy::exchange::{children_of, kept_children};
 use crate::antientropy::forest::Forest;
-use crate::antientropy::records::{Leaves, Records, Remembered, StoredRecords};
+use crate::antientropy::records::{Leaves, Records, Remembered, StoredRecords, Within};
 use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
 use crate::storage::StorageError;
+use crate::storage::span::Span;
 use crate::types::ids::{NodeId, TreeId};
 
 /// The trees, and which of them are being exchanged.
@@ -65,6 +66,15 @@ impl OwnTrees {
             sum: &sum,
             now: self.clock.mono(),
             old_will_do,
+        })
+    }
+
+    /// Calls `with` with the stored records in a range of keys.
+    pub fn with_records_in<T>(&self, span: &Span, with: impl FnOnce(&dyn Records) -> T) -> T {
+        let summary_of = |key: &[u8], value: &[u8]| self.committer.summary_of(key, value);
+        with(&Within {
+            stored: StoredRecords { storage: self.committer.storage(), summary_of: &summary_of },
+            span,
         })
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::exchange::{Broken, ExchangeParts, Talk};
 use crate::antientropy::exchange::Settling;
+use crate::antientropy::pace::NextPass;
 use crate::antientropy::pass::{Effect, Event, Exchanged, Pass, Root};
 use crate::antientropy::progress::{Activity, Progress, Purpose};
 use crate::antientropy::proofs::{ALONE, Proofs};
@@ -24,6 +25,7 @@ use crate::node::host::env::Env;
 use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::trees::{CompareRoots, RootVerdict, RootsCompared, TreeRoot};
 use crate::telemetry::workers::Work;
+use crate::types::backlog::Backlog;
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::limits::EXCHANGE_ROOTS;
 use crate::types::time::{Mono, WallMs};
@@ -88,7 +90,7 @@ impl Repairs {
         if self.interval.is_zero() {
             std::future::pending::<()>().await;
         }
-        let mut due: BTreeMap<NodeId, Mono> = BTreeMap::new();
+        let mut next_passes: BTreeMap<NodeId, NextPass> = BTreeMap::new();
         let mut problems: BTreeMap<NodeId, String> = BTreeMap::new();
         let clock = self.parts.trees.clock.clone();
         let mut stored = clock.mono();
@@ -102,20 +104,24 @@ impl Repairs {
             let me = self.parts.trees.me;
             let peers = || map.layout.members.iter().map(|member| member.id).filter(|id| *id > me);
             for peer in peers() {
-                let is_due = due.get(&peer).is_none_or(|due| clock.mono() >= *due);
-                if is_due && self.parts.links.up(peer).is_some() {
+                let next = next_passes.entry(peer).or_default();
+                if self.parts.links.up(peer).is_none() {
+                    next.peer_is_away(clock.mono());
+                } else if next.is_due(clock.mono()) {
                     let all = shared_trees(&map, me, peer, Selection::default());
                     let unseen = watch::Sender::new(Progress::default());
-                    self.pass(peer, all, &unseen, Purpose::Schedule).await;
+                    let undone = self.pass(peer, all, &unseen, Purpose::Schedule).await;
                     self.show_age(&map);
-                    due.insert(peer, clock.mono() + self.interval);
+                    next.passed(clock.mono(), self.interval, undone.is_empty());
                     problems.remove(&peer);
                     problems
                         .extend(unseen.borrow().problems.get(&peer).map(|problem| (peer, problem.clone())));
                 }
             }
             problems.retain(|peer, _| peers().any(|other| other == *peer));
-            self.show_obstacles(peers().collect(), &problems);
+            next_passes.retain(|peer, _| peers().any(|other| other == *peer));
+            let waited = next_passes.values().map(|next| next.waited(clock.mono())).max();
+            self.show_obstacles(peers().collect(), &problems, waited.unwrap_or_default());
         }
     }
 
@@ -171,8 +177,9 @@ impl Repairs {
         }
     }
 
-    /// Shows to operators which of these nodes can't be compared with now, and what the last pass had to leave out.
-    fn show_obstacles(&self, peers: BTreeSet<NodeId>, problems: &BTreeMap<NodeId, String>) {
+    /// Shows to operators which of these nodes can't be compared with now, and what the last pass had to leave out. `waited`
+    /// is the longest time for which one of them has been away.
+    fn show_obstacles(&self, peers: BTreeSet<NodeId>, problems: &BTreeMap<NodeId, String>, waited: Duration) {
         // A repair that an operator has asked for shows its own progress.
         let Ok(_no_pass) = self.pass.try_lock() else { return };
         let workers = &self.parts.metrics.workers;
@@ -184,6 +191,7 @@ impl Repairs {
             false => {
                 let problem = problems.values().next().map_or("", String::as_str);
                 workers.waiting(Work::AntiEntropy, 0, problem, stuck);
+                workers.backlog(Work::AntiEntropy, Backlog { oldest: waited, workable: Duration::ZERO });
             }
         }
         if begins_none {

@@ -194,14 +194,19 @@ fn requests_about_trees_arrive() {
             extra: extra.clone(),
             lacking,
             whole: true,
+            next: None,
         });
+        let span = Some(crate::storage::span::Span::through(b"a", b"k"));
+        let first = ItemsCompared { whole: false, next: Some(b"c".to_vec()), ..compared[2].clone() };
+        let of_range = CompareLists { tree: TREE, salt, lists: lists[..1].to_vec(), span: span.clone() };
+        assert_travels!(CompareLists, of_range, vec![first]);
         assert_travels!(
             CompareLists,
-            CompareLists { tree: TREE, salt, lists: lists.clone() },
+            CompareLists { tree: TREE, salt, lists: lists.clone(), span: None },
             compared.to_vec()
         );
         let page = PageBytes { entries: vec![("k".into(), "R".into())], more: false };
-        assert_travels!(FetchRecords, FetchRecords { tree: TREE, salt, nodes: lists }, page);
+        assert_travels!(FetchRecords, FetchRecords { tree: TREE, salt, nodes: lists, span }, page);
     }
 }
 

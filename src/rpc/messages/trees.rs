@@ -13,6 +13,7 @@ use crate::antientropy::exchange::{ItemsCompared, NODES, UnlistedRecord};
 use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::proto::{self, answer, operation, root_verdict};
 use crate::replica::scan::PageBytes;
+use crate::storage::span::Span;
 use crate::types::ids::{KeyspaceId, TreeId};
 use crate::version::hlc::Stamp;
 
@@ -204,6 +205,14 @@ fn read_nodes(
     nodes.iter().map(node).collect()
 }
 
+fn span_to_wire(span: Option<Span>) -> (Bytes, Bytes) {
+    span.map(|span| (span.from.into(), span.to.into())).unwrap_or_default()
+}
+
+fn span_of_wire(from: &[u8], to: &[u8]) -> Option<Span> {
+    (!to.is_empty()).then(|| Span { from: from.to_vec(), to: to.to_vec() })
+}
+
 /// Asks another replica which children of these tree nodes differ from its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompareNodes {
@@ -278,6 +287,8 @@ pub struct CompareLists {
     pub salt: Salt,
     /// The tree nodes, each with the list of the short fingerprints of its records.
     pub lists: Nodes,
+    /// If given, there is one list, and it covers only these keys (`src/antientropy/ranges.rs`).
+    pub span: Option<Span>,
 }
 
 impl CompareLists {
@@ -288,7 +299,11 @@ impl CompareLists {
         let salt = Salt::told(request.salt);
         let tree = TreeId { partition: partition(request.partition)?, keyspace };
         let lists = read_nodes(&request.nodes, |_, bytes| fingerprints_of_wire(bytes, salt))?;
-        Ok(CompareLists { tree, salt, lists })
+        let span = span_of_wire(&request.from_key, &request.to_key);
+        if span.is_some() && lists.len() != 1 {
+            return Err(PeerRefusal::bad_request("nodes: must have one node if there is a range of keys"));
+        }
+        Ok(CompareLists { tree, salt, lists, span })
     }
 }
 
@@ -303,7 +318,10 @@ impl PeerRequest for CompareLists {
 
     fn into_wire(self) -> proto::Operation {
         let salt = self.salt;
+        let (from_key, to_key) = span_to_wire(self.span);
         let request = proto::CompareItems {
+            from_key,
+            to_key,
             partition: self.tree.partition.0.into(),
             nodes: write_nodes(&self.lists, |_, fingerprints| {
                 fingerprints_to_wire(fingerprints.iter().copied(), salt)
@@ -323,7 +341,8 @@ impl PeerRequest for CompareLists {
             assert!(compared.lacking.is_sorted(), "the search below would not find each missing record");
             let listed = compared.lacking.last().map_or(0, |last| last + 1);
             let lacking = mask(listed, |at| compared.lacking.binary_search(&at).is_ok());
-            proto::ListCompared { extra: extra.into(), lacking, whole: compared.whole }
+            let next_key = compared.next.clone().unwrap_or_default().into();
+            proto::ListCompared { extra: extra.into(), lacking, whole: compared.whole, next_key }
         };
         answer::Kind::Items(proto::ItemsCompared { lists: answer.iter().map(list).collect() })
     }
@@ -338,7 +357,8 @@ impl PeerRequest for CompareLists {
                 UnlistedRecord { key: fingerprint_of(key), stamp: Stamp(fingerprint_of(stamp)) }
             });
             let lacking = (0..list.lacking.len() * 8).filter(|at| is_in_mask(&list.lacking, *at)).collect();
-            is_even.then(|| ItemsCompared { extra: extra.collect(), lacking, whole: list.whole })
+            let next = (!list.next_key.is_empty()).then(|| list.next_key.to_vec());
+            is_even.then(|| ItemsCompared { extra: extra.collect(), lacking, whole: list.whole, next })
         };
         compared.lists.iter().map(list).collect()
     }
@@ -354,6 +374,8 @@ pub struct FetchRecords {
     pub salt: Salt,
     /// The tree nodes, each with the short fingerprints of the keys of the wanted records below it.
     pub nodes: Nodes,
+    /// If given, only these keys are searched.
+    pub span: Option<Span>,
 }
 
 impl FetchRecords {
@@ -364,7 +386,7 @@ impl FetchRecords {
         let salt = Salt::told(request.salt);
         let tree = TreeId { partition: partition(request.partition)?, keyspace };
         let nodes = read_nodes(&request.nodes, |_, bytes| fingerprints_of_wire(bytes, salt))?;
-        Ok(FetchRecords { tree, salt, nodes })
+        Ok(FetchRecords { tree, salt, nodes, span: span_of_wire(&request.from_key, &request.to_key) })
     }
 }
 
@@ -376,7 +398,10 @@ impl PeerRequest for FetchRecords {
 
     fn into_wire(self) -> proto::Operation {
         let salt = self.salt;
+        let (from_key, to_key) = span_to_wire(self.span);
         let request = proto::FetchItems {
+            from_key,
+            to_key,
             partition: self.tree.partition.0.into(),
             nodes: write_nodes(&self.nodes, |_, fingerprints| {
                 fingerprints_to_wire(fingerprints.iter().copied(), salt)

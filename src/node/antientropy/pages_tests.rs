@@ -1,15 +1,26 @@
 //! Tests that an exchange sends no record that may be too old.
 
+use std::time::Duration;
+
+use tokio::sync::watch;
+
 use super::*;
+use crate::antientropy::progress::Progress;
+use crate::antientropy::tree::Salt;
+use crate::node::admission::Admission;
+use crate::node::antientropy::exchange::ExchangeParts;
+use crate::node::antientropy::own::OwnTrees;
 use crate::node::config::LimitsConfig;
+use crate::node::host::env::CommitMode;
 use crate::node::peers::samples::{SampleNode, node};
 use crate::replica::stored;
 use crate::ring::samples;
 use crate::rpc::link::tests::full_link;
 use crate::storage::memory::MemoryStorage;
 use crate::storage::{Batch, Storage};
-use crate::types::ids::{KeyspaceId, PartitionId};
+use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
 use crate::types::key::Key;
+use crate::version::hlc::Stamp;
 use crate::version::record::{LwwVersion, Payload, Record};
 
 const PEER: NodeId = NodeId(2);
@@ -45,7 +56,8 @@ async fn f04_a_record_that_waited_for_too_long_is_not_sent() {
     let parts = exchange_parts(storage);
     let progress = watch::Sender::new(Progress::default());
     let (peer, purpose, salt) = (PEER, Purpose::Schedule, Salt::WIDE);
-    let owners = samples::map(2).owners_of(TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) });
+    let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
+    let owners = samples::map(2).owners_of(tree);
     let talk = Talk { parts: &parts, peer, progress: &progress, purpose, salt, owners, ticket: None };
     for (room_after, sent) in [(AGE / 2, 1), (AGE * 2, 0)] {
         let link = full_link();
@@ -56,7 +68,10 @@ async fn f04_a_record_that_waited_for_too_long_is_not_sent() {
             same_link.make_room();
         });
         // In both cases the peer never answers.
-        assert_eq!(talk.give(std::slice::from_ref(&storage_key)).await, Err(Broken::Late));
+        assert_eq!(
+            talk.give(tree, std::slice::from_ref(&storage_key), &Fetched::new()).await,
+            Err(Broken::Late)
+        );
         tokio::time::sleep(AGE * 2).await;
         assert_eq!(link.take_sent().len(), sent, "there was room after {room_after:?}");
     }
