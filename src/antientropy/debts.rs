@@ -113,6 +113,11 @@ impl Debts {
         self.open(tree).iter().any(|(number, _)| *number == region)
     }
 
+    /// The slot of each open debt of a region.
+    pub(super) fn slots_in(&self, tree: TreeId, region: u8) -> impl Iterator<Item = u16> {
+        self.open(tree).iter().filter(move |(number, _)| *number == region).map(|(_, debt)| debt.slot())
+    }
+
     pub(super) fn add(&mut self, now: Mono, tree: TreeId, debt: Debt) {
         let account =
             self.accounts.entry(tree).or_insert(Account { open: Vec::new(), since: now, last_added: now });

@@ -1,12 +1,7 @@
 //! All Merkle trees of a node. They are updated with each write, stored by region, and partly rebuilt after a
 //! crash.
 //!
-//! A region is stored either with its sums, or as "in doubt". Before the first write to a region with stored
-//! sums, "in doubt" is written in their place. Some time later the new sums are stored ([`Forest::store`]).
-//! After a crash storage has the first few of the unsynced writes. So if the stored region has sums, no later
-//! write to its records has survived, and the sums are right. If it is in doubt, it is rebuilt from its
-//! records, which lie side by side; no other region is. A clean stop stores all sums,
-//! except those that have left out a damaged record.
+//! `forest_disk.rs` says what is stored, and what a crash leaves to be rebuilt: whole regions, or single leaves.
 //!
 //! A job holds the forest's lock from a write until it has told the forest. A region is rebuilt in steps, which read
 //! without that lock while writes continue. A write to a key that the rebuild has passed changes the sums at once. A write to a later
@@ -16,24 +11,27 @@
 //! 1. If a region is not being rebuilt, its sums are those of exactly the stored records, and of the versions that its debts name
 //!    (`debts.rs`). Each of these is older than the stored version of its key. So equal sums still mean equal records, unless that
 //!    version was purged meanwhile, which needs all replicas to have had it.
-//! 2. A stored region has the sums after its last write and no debts, or says that it is in doubt.
+//! 2. A stored region has the sums after its last write and no debts, or a base that the log continues, or says that it is in doubt.
 //! 3. If any region of a tree is being rebuilt, no sums of that tree are given to anybody.
+//!
+//! Caveat: if several debts of one leaf are open at a crash, the number of records in its region may stay too high by all but one of them.
 //!
 //! The forest does not know what a record is: its caller says what the digest of a stored value is.
 
+#[path = "forest_disk.rs"]
+pub mod disk;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
-use std::time::Duration;
+use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
-
+use super::change_log::{Change, Rows};
 use super::debts::{Debt, Debts, Payment, Replaced};
 use super::rebuild::RebuildStep;
 use super::region_set::RegionSet;
 use super::tree::{REGION_BITS, RecordFingerprint, Region, Salt, Sum, Tree, TreeNode};
 use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;
-use crate::storage::{Batch, Storage, StorageError, Write, schema};
+use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::hash;
 use crate::types::ids::TreeId;
 use crate::types::time::Mono;
@@ -44,37 +42,24 @@ use crate::version::record::Summary;
 /// A function that returns the digest and the stamp of a stored value; `None` if it is damaged.
 pub type SummaryOf<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Summary>;
 
-/// The stored form of a region (a part of a Merkle tree).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-enum StoredRegion {
-    /// The region is in doubt: its records have changed since its sums were stored.
-    InDoubt,
-    /// The sums of the region.
-    Whole(Region),
+/// A region whose sums are right in memory, and will be stored.
+#[derive(Debug, Clone, Copy)]
+struct Unstored {
+    /// When it was first changed after it was stored.
+    since: Mono,
+    /// The log has none of these changes before this position.
+    position: u64,
+    tree_id: TreeId,
+    number: u8,
 }
 
-impl StoredRegion {
-    fn write(&self, key: Vec<u8>) -> Write {
-        // Encoding can't fail: a Vec grows as needed, and serializing a region never returns an error.
-        let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any region");
-        let value = schema::seal(&key, &body);
-        Write::Put(key, value.into())
-    }
-
-    /// Decodes a stored region. A region that can't be decoded counts as "in doubt", so it is rebuilt.
-    fn read(key: &[u8], value: &[u8]) -> StoredRegion {
-        let body = schema::open(key, value).ok();
-        match body.map(postcard::take_from_bytes) {
-            Some(Ok((StoredRegion::Whole(region), []))) if region.is_sound() => StoredRegion::Whole(region),
-            _ => StoredRegion::InDoubt,
-        }
-    }
-}
-
-/// The progress of the rebuild of a region.
+/// The progress of the rebuild of a region, or of one of its leaves.
 #[derive(Debug, Clone)]
 struct Rebuild {
     at: (TreeId, u8),
+    leaf: Option<TreeNode>,
+    /// The sums of the records that are counted.
+    found: Region,
     /// The rebuild has already counted all records before this key.
     next: Vec<u8>,
     end: Option<Vec<u8>>,
@@ -95,9 +80,10 @@ pub struct Health {
     pub in_rebuild: usize,
     /// Whether all of them wait for lost ranges to be healed.
     pub is_stalled: bool,
-    /// The number of regions that are stored as "in doubt", because they have changed since their sums were
-    /// stored.
+    /// The number of regions that have changed since their sums were stored.
     pub in_doubt: usize,
+    /// Whether the log of their changes is too long. Only the job that stores the regions sets this.
+    pub is_log_behind: bool,
 }
 
 /// A record in a list that is compared with another replica's.
@@ -127,14 +113,23 @@ pub fn key_fingerprint(storage_key: &[u8], salt: Salt) -> u64 {
 #[derive(Debug, Default)]
 pub struct Forest {
     trees: BTreeMap<TreeId, Tree>,
-    /// The regions that are stored as "in doubt" until their sums are next stored.
+    /// The regions that are stored as "in doubt", or with a base, until their sums are next stored.
     in_doubt: RegionSet,
+    /// Those of them that may be stored with a base, so that their changes must be logged.
+    logged: RegionSet,
+    may_log: bool,
+    /// The positions of the entries of the log.
+    log: Range<u64>,
+    /// The payments of debts that are not logged yet.
+    payments: Rows,
     /// The regions in doubt whose sums are correct in memory, in the order of their first write since the
     /// sums were stored. Their sums will be stored later.
-    to_store: VecDeque<(Mono, TreeId, u8)>,
+    to_store: VecDeque<Unstored>,
     /// The regions in doubt whose sums are not known, for example after a crash. They must be rebuilt from
     /// their records.
     in_rebuild: BTreeSet<(TreeId, u8)>,
+    /// Those of them in which only some leaves are not known, because they had debts at a crash. Such a region gets no new debts.
+    owed_leaves: BTreeMap<(TreeId, u8), BTreeSet<TreeNode>>,
     /// The regions whose rebuild has left out a damaged record since the start of the node.
     with_damage: BTreeSet<(TreeId, u8)>,
     rebuild: Option<Rebuild>,
@@ -154,63 +149,50 @@ fn touches((tree_id, number): (TreeId, u8), span: &Span) -> bool {
 }
 
 impl Forest {
-    /// Reads all stored regions at a start of the node. Regions in doubt must be rebuilt.
-    pub fn load(storage: &dyn Storage) -> Result<Forest, StorageError> {
-        let mut forest = Forest::default();
-        let from = [schema::REGION_TAG];
-        let to = [schema::REGION_TAG + 1];
-        storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
-            let Some((partition, keyspace, number)) = schema::split_region_key(key) else { return true };
-            if number >> REGION_BITS > 0 {
-                // The key is damaged, because no tree has such a region.
-                return true;
-            }
-            let tree_id = TreeId { partition, keyspace };
-            match StoredRegion::read(key, value) {
-                StoredRegion::Whole(region) => {
-                    *forest.trees.entry(tree_id).or_default().region_mut(number) = region;
-                }
-                StoredRegion::InDoubt => {
-                    forest.in_doubt.insert(tree_id, number);
-                    forest.in_rebuild.insert((tree_id, number));
-                }
-            }
-            true
-        })?;
-        Ok(forest)
+    fn region_mut(&mut self, tree_id: TreeId, number: u8) -> &mut Region {
+        self.trees.entry(tree_id).or_default().region_mut(number)
     }
 
-    /// The write that marks the region of a record as "in doubt". It must come before the write to the record
-    /// under `storage_key`. `None` if the region is marked already.
-    pub fn before_write(&self, storage_key: &[u8]) -> Option<Write> {
-        let (tree_id, slot) = split(storage_key)?;
-        let number = Region::of_slot(slot);
-        if self.in_doubt.contains(tree_id, number) {
-            return None;
-        }
-        Some(StoredRegion::InDoubt.write(schema::region_key(tree_id.partition, tree_id.keyspace, number)))
-    }
-
-    /// Updates the sums after a record was written. The write that [`Forest::before_write`] returned must
-    /// have been written before it.
+    /// Updates the sums after a record was written. What [`Forest::before_writes`] or [`Forest::before_write`] has asked for must
+    /// have been written with it.
     pub fn written(&mut self, now: Mono, storage_key: &[u8], change: HashedChange) {
         let Some((tree_id, slot)) = split(storage_key) else { return };
+        self.store_later(now, tree_id, Region::of_slot(slot));
+        self.count(
+            tree_id,
+            slot,
+            storage_key,
+            change.before,
+            change.after.map(|(_, fingerprint)| fingerprint),
+        );
+    }
+
+    /// Changes the sums of a region, and those that its rebuild has found so far.
+    fn count(
+        &mut self,
+        tree_id: TreeId,
+        slot: u16,
+        storage_key: &[u8],
+        before: Option<RecordFingerprint>,
+        after: Option<RecordFingerprint>,
+    ) {
         let number = Region::of_slot(slot);
-        self.store_later(now, tree_id, number);
-        let fingerprint = change.after.map(|(_, fingerprint)| fingerprint);
-        if !self.is_counted(tree_id, number, storage_key) {
-            if let Some(rebuild) = self.rebuild.as_mut().filter(|rebuild| rebuild.at == (tree_id, number)) {
-                rebuild.written.insert(storage_key.to_vec(), fingerprint);
+        self.region_mut(tree_id, number).change(slot, before, after);
+        if let Some(rebuild) = &mut self.rebuild
+            && rebuild.at == (tree_id, number)
+            && rebuild.leaf.is_none_or(|leaf| leaf == TreeNode::leaf_of(slot))
+        {
+            if storage_key < rebuild.next.as_slice() {
+                rebuild.found.change(slot, before, after);
+            } else {
+                rebuild.written.insert(storage_key.to_vec(), after);
             }
-            return;
         }
-        let region = self.trees.entry(tree_id).or_default().region_mut(number);
-        region.change(slot, change.before, fingerprint);
     }
 
     fn store_later(&mut self, now: Mono, tree_id: TreeId, number: u8) {
         if self.in_doubt.insert(tree_id, number) {
-            self.to_store.push_back((now, tree_id, number));
+            self.to_store.push_back(Unstored { since: now, position: self.log.end, tree_id, number });
         }
         self.check_invariants();
     }
@@ -238,22 +220,29 @@ impl Forest {
         }
     }
 
-    /// Subtracts the replaced versions, as far as their debts are still open. A region with debts is stored as "in doubt" already.
+    /// Subtracts the replaced versions, as far as their debts are still open. A region with debts is not stored with its sums.
     pub fn pay(&mut self, now: Mono, tree_id: TreeId, payments: &[Payment]) {
         for Payment { debt, replaced } in self.debts.close(now, tree_id, payments) {
             let slot = debt.slot();
             let number = Region::of_slot(slot);
             self.store_later(now, tree_id, number);
-            match *replaced {
-                Replaced::Nothing => {}
-                Replaced::Record(fingerprint) => {
-                    self.trees.entry(tree_id).or_default().region_mut(number).change(
-                        slot,
-                        Some(fingerprint),
-                        None,
-                    );
+            let before = match *replaced {
+                Replaced::Nothing => None,
+                Replaced::Record(fingerprint) => Some(fingerprint),
+                Replaced::Unreadable => {
+                    self.doubt(tree_id, number);
+                    continue;
                 }
-                Replaced::Unreadable => self.doubt(tree_id, number),
+            };
+            let is_logged = self.logged.contains(tree_id, number);
+            if before.is_some() {
+                self.count(tree_id, slot, &debt.storage_key, before, None);
+                if is_logged {
+                    self.payments.push(tree_id, slot, Change::of(before, None));
+                }
+            }
+            if is_logged {
+                self.payments.push(tree_id, slot, Change::Paid);
             }
         }
     }
@@ -277,12 +266,8 @@ impl Forest {
 
     /// The writes that mark the regions of a lost range as "in doubt". They must come before the loss ends.
     pub fn before_loss(&self, span: &Span) -> Batch {
-        let mut regions = self.regions_in(span);
-        regions.retain(|(tree_id, number)| !self.in_doubt.contains(*tree_id, *number));
-        let mark = |(tree_id, number): (TreeId, u8)| {
-            StoredRegion::InDoubt.write(schema::region_key(tree_id.partition, tree_id.keyspace, number))
-        };
-        Batch { writes: regions.into_iter().map(mark).collect() }
+        let regions = self.regions_in(span).into_iter();
+        Batch { writes: regions.filter_map(|(tree_id, number)| self.mark(tree_id, number)).collect() }
     }
 
     /// Notes that the batch of [`Forest::before_loss`] was written. The regions are rebuilt when the loss has ended.
@@ -291,14 +276,16 @@ impl Forest {
         for (tree_id, number) in self.regions_in(span) {
             self.in_doubt.insert(tree_id, number);
             self.in_rebuild.insert((tree_id, number));
+            self.owed_leaves.remove(&(tree_id, number));
         }
-        self.to_store.retain(|(_, tree_id, number)| !self.in_rebuild.contains(&(*tree_id, *number)));
+        self.to_store.retain(|unstored| !self.in_rebuild.contains(&(unstored.tree_id, unstored.number)));
         self.check_invariants();
     }
 
     fn doubt(&mut self, tree_id: TreeId, number: u8) {
         self.in_doubt.insert(tree_id, number);
-        self.to_store.retain(|(_, p, n)| (*p, *n) != (tree_id, number));
+        self.to_store.retain(|unstored| (unstored.tree_id, unstored.number) != (tree_id, number));
+        self.owed_leaves.remove(&(tree_id, number));
         self.in_rebuild.insert((tree_id, number));
         if self.rebuild.as_ref().is_some_and(|rebuild| rebuild.at == (tree_id, number)) {
             self.rebuild = None;
@@ -360,24 +347,39 @@ impl Forest {
         if step.has_damage {
             self.with_damage.insert(rebuild.at);
         }
-        let region = self.trees.entry(tree_id).or_default().region_mut(number);
         let read = step.fingerprints.iter().filter(|(key, _)| !rebuild.written.contains_key(key));
         let written =
             rebuild.written.iter().filter(|(key, _)| step.next.as_ref().is_none_or(|next| *key < next));
         let written = written.filter_map(|(key, fingerprint)| Some((key, (*fingerprint)?)));
         for (key, fingerprint) in read.map(|(key, fingerprint)| (key, *fingerprint)).chain(written) {
             if let Some((_, slot)) = split(key) {
-                region.change(slot, None, Some(fingerprint));
+                rebuild.found.change(slot, None, Some(fingerprint));
             }
         }
         if let Some(next) = step.next {
             rebuild.next = next;
             self.rebuild = Some(rebuild);
         } else {
-            self.in_rebuild.remove(&(tree_id, number));
-            self.to_store.push_back((now, tree_id, number));
+            self.end_rebuild(now, rebuild);
         }
         Ok(())
+    }
+
+    fn end_rebuild(&mut self, now: Mono, rebuild: Rebuild) {
+        let (tree_id, number) = rebuild.at;
+        match rebuild.leaf {
+            Some(leaf) => self.region_mut(tree_id, number).correct(leaf, &rebuild.found),
+            None => *self.region_mut(tree_id, number) = rebuild.found,
+        }
+        if let Some(leaves) = self.owed_leaves.get_mut(&rebuild.at) {
+            leaves.pop_first();
+            if !leaves.is_empty() {
+                return;
+            }
+        }
+        self.owed_leaves.remove(&rebuild.at);
+        self.in_rebuild.remove(&rebuild.at);
+        self.to_store.push_back(Unstored { since: now, position: self.log.end, tree_id, number });
     }
 
     /// Returns the rebuild that is going on. If there is none, begins to rebuild the next region that has no lost range.
@@ -392,44 +394,16 @@ impl Forest {
         });
         self.is_stalled = next.is_none() && !self.in_rebuild.is_empty();
         let (tree_id, number) = *next?;
-        *self.trees.entry(tree_id).or_default().region_mut(number) = Region::default();
         self.debts.cancel(tree_id, |region| region == number);
-        let (from, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, Region::slots(number));
-        Some(Rebuild { at: (tree_id, number), next: from, end, written: BTreeMap::new() })
-    }
-
-    /// A batch that stores the sums of up to `most` regions whose first change since the last store was at
-    /// `before` or earlier. Also returns the number of regions in the batch.
-    pub fn store(&self, before: Mono, most: usize) -> (Batch, usize) {
-        let mut batch = Batch::new();
-        let due = self.to_store.iter().take(most).take_while(|(since, ..)| *since <= before);
-        let mut count = 0;
-        for (_, tree_id, number) in due {
-            let key = schema::region_key(tree_id.partition, tree_id.keyspace, *number);
-            let region = self.trees.get(tree_id).and_then(|tree| tree.region(*number));
-            match region.filter(|region| region.items() > 0) {
-                // The next start knows neither the damage nor the debts, and would take these sums for exact.
-                _ if !self.is_exact(*tree_id, *number) => {
-                    batch.writes.push(StoredRegion::InDoubt.write(key));
-                }
-                Some(region) => batch.writes.push(StoredRegion::Whole(region.clone()).write(key)),
-                None => batch.delete(key),
-            }
-            count += 1;
-        }
-        (batch, count)
+        let at = (tree_id, number);
+        let leaf = self.owed_leaves.get(&at).and_then(BTreeSet::first).copied();
+        let slots = leaf.map_or(Region::slots(number), TreeNode::slots);
+        let (next, end) = schema::slot_range(tree_id.partition, tree_id.keyspace, slots);
+        Some(Rebuild { at, leaf, found: Region::default(), next, end, written: BTreeMap::new() })
     }
 
     fn is_exact(&self, tree_id: TreeId, number: u8) -> bool {
         !self.with_damage.contains(&(tree_id, number)) && !self.debts.are_in(tree_id, number)
-    }
-
-    /// Notes that the batch of [`Forest::store`] was written. `count` is the number of regions in that batch.
-    pub fn stored(&mut self, count: usize) {
-        for (_, tree_id, number) in self.to_store.drain(..count) {
-            self.in_doubt.remove(tree_id, number);
-        }
-        self.check_invariants();
     }
 
     /// Removes the trees for which `is_gone` returns true. Returns a batch that deletes
@@ -442,7 +416,9 @@ impl Forest {
             self.debts.cancel(tree_id, |_| true);
             self.in_doubt.remove_tree(tree_id);
             self.in_rebuild.retain(|(p, _)| *p != tree_id);
-            self.to_store.retain(|(_, p, _)| *p != tree_id);
+            self.logged.remove_tree(tree_id);
+            self.owed_leaves.retain(|(p, _), _| *p != tree_id);
+            self.to_store.retain(|unstored| unstored.tree_id != tree_id);
             self.rebuild.take_if(|rebuild| rebuild.at.0 == tree_id);
             for number in 0..1 << REGION_BITS {
                 batch.delete(schema::region_key(tree_id.partition, tree_id.keyspace, number));
@@ -514,17 +490,14 @@ impl Forest {
             items: self.trees.values().map(Tree::items).sum(),
             memory: self.trees.values().map(Tree::memory).sum::<usize>()
                 + self.in_doubt.trees().count() * size_of::<(TreeId, u64)>() * 2
-                + self.to_store.len() * size_of::<(Mono, TreeId, u8)>(),
+                + self.to_store.len() * size_of::<Unstored>(),
             in_rebuild: self.in_rebuild.len(),
             is_stalled: self.is_stalled,
             in_doubt: self.in_doubt.len(),
+            is_log_behind: false,
         }
     }
 }
-
-/// How long a region stays marked as "in doubt" before its sums are stored. Many writes then need only one
-/// mark and one store.
-pub const STORE_AFTER: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 #[path = "forest_tests.rs"]

@@ -1,6 +1,7 @@
 //! Tests the forest with a storage that loses writes in a crash.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use proptest::prelude::*;
 use rand::SeedableRng as _;
@@ -248,3 +249,6 @@ fn a_leaf_that_leaves_out_a_damaged_record_is_not_complete_after_a_restart_eithe
         forest = Forest::load(&storage).expect("readable");
     }
 }
+
+#[path = "change_log_tests.rs"]
+mod change_log;

@@ -5,6 +5,7 @@
 //! equal roots, they have equal records, and the comparison costs one message.
 //!
 //! 1. `tree` defines the tree, and `forest` keeps all trees of a node up to date with each write. `debts` has what blind writes leave for later.
+//!    `change_log` lets the trees survive a crash.
 //! 2. From time to time two replicas compare the roots of their trees.
 //! 3. If the roots differ, the state machine in `exchange` compares the nodes below them, down to where few
 //!    records are left. It lists those, fetches the records that are newer on the other replica, and sends
@@ -27,6 +28,7 @@
 //! Sources: Dynamo compares Merkle trees (DeCandia et al. 2007, section 4.7). Riak's active anti-entropy
 //! updates them with each write, instead of building them for each comparison.
 
+mod change_log;
 pub mod debts;
 mod duties;
 pub mod engaged;
@@ -41,4 +43,5 @@ pub mod rebuild;
 pub mod records;
 mod region_set;
 pub mod shared;
+mod stored_region;
 pub mod tree;

@@ -247,6 +247,20 @@ impl Region {
         self.items.into()
     }
 
+    /// Whether all leaves are empty.
+    pub fn is_empty(&self) -> bool {
+        self.mask == 0
+    }
+
+    /// Gives a leaf the sum that it has in `found`. If that differs, the leaf has counted a replaced record, and perhaps several.
+    pub fn correct(&mut self, leaf: TreeNode, found: &Region) {
+        let (number, _) = leaf.leaves();
+        let surplus = self.leaf(number).0.wrapping_sub(found.leaf(number).0);
+        if surplus != 0 {
+            self.change(leaf.slots().0, Some(RecordFingerprint(surplus)), None);
+        }
+    }
+
     /// Whether a decoded region is valid: it has a sum for each bit that is set, and none of the sums is 0.
     pub fn is_sound(&self) -> bool {
         self.mask.count_ones() as usize == self.sums.len()

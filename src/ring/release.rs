@@ -82,6 +82,8 @@ pub struct Brings {
     pub omissions: bool,
     /// Whether anti-entropy compares a large leaf by ranges of keys (`src/antientropy/ranges.rs`).
     pub leaf_ranges: bool,
+    /// Whether the changes of Merkle trees are logged (`src/antientropy/change_log.rs`). An older release would not continue the log.
+    pub tree_log: bool,
 }
 
 impl ReleaseLevel {
@@ -132,6 +134,7 @@ impl ReleaseLevel {
             rescues: level >= 14,
             omissions: level >= 14,
             leaf_ranges: level >= 14,
+            tree_log: level >= 14,
         }
     }
 }

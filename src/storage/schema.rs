@@ -11,7 +11,8 @@
 //! - `p`, a pack of such outcomes (see `replica::request_packs`): the number of the pack (8).
 //! - `o`, an outcome in the pack that is still open: its position in the pack (1).
 //! - `t`, a region of a Merkle tree: partition (2), keyspace (4), number of the region (1). The value has the
-//!   sums of the region, or says that they are "in doubt".
+//!   sums of the region, or says that they are "in doubt". Seven bytes `ff` and a position (8) name an entry of the
+//!   log of their changes (see `antientropy::change_log`).
 //! - `g`, a pointer to a dead record: the time since when it is dead, in milliseconds (8), its storage key.
 //!   The value is empty.
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
@@ -71,6 +72,8 @@ pub const PACK_TAG: u8 = b'p';
 pub const OPEN_PACK_TAG: u8 = b'o';
 /// First byte of the key of a region of a Merkle tree.
 pub const REGION_TAG: u8 = b't';
+/// The beginning of the key of an entry in the log of the Merkle trees. No tree has a region with this number.
+pub const TREE_LOG_PREFIX: [u8; 8] = [REGION_TAG, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
 /// First byte of a key that points to a dead record: one that was deleted, or that expires at a known time.
 pub const DEAD_TAG: u8 = b'g';
 /// First byte of the key under which the bytes of a damaged record are kept.

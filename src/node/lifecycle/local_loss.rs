@@ -138,6 +138,10 @@ impl Loss<'_> {
         if touches(schema::REGION_TAG) {
             self.doubt_regions(map)?;
         }
+        if part(self.span, &schema::TREE_LOG_PREFIX).is_some() {
+            // Nothing else would show that the end of the log is lost. Its regions are rebuilt if their first entry is missing.
+            self.delete_where(Span::of_prefix(&schema::TREE_LOG_PREFIX), |_| Ok(true))?;
+        }
         if touches(schema::INDEX_TAG) {
             self.storage.write(&index::after_loss(&map.modes, self.span))?;
         }

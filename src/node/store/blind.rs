@@ -11,7 +11,7 @@
 //!
 //! Invariants, which `src/node/store/tests/offers/blind.rs` checks in a model:
 //! 1. A blind write stores and answers the same as one that reads. It may also replace damage that nobody has noticed.
-//! 2. When all debts are paid, the trees are exact. A crash loses the debts, and their regions are rebuilt.
+//! 2. When all debts are paid, the trees are exact. A crash loses the debts, and their leaves are rebuilt.
 //!
 //! Caveats:
 //! - A debt that is cancelled or never used is dropped where it is. If it is the last one on some files, writes wait while these are deleted.
@@ -26,7 +26,7 @@
 //! - The background thread keeps up. The debts may take 24 MiB of memory, and each tree may have 1 024 of them.
 //!
 //! Until the debts are paid, counts such as `quoral_repair_tree_items` include the overwritten records. A node that stops pays debts for
-//! a few seconds, and its next start rebuilds the regions of the others.
+//! a few seconds, and its next start rebuilds the leaves of the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ use crate::version::record::Digest;
 
 /// After paying debts for this long, the job gives its thread back and looks again which trees are due.
 const STEP: Duration = Duration::from_millis(50);
-/// How long a comparison of trees, or a node that stops, pays debts. If some are left at a stop, the next start rebuilds their regions and
+/// How long a comparison of trees, or a node that stops, pays debts. If some are left at a stop, the next start rebuilds their leaves and
 /// the stamp cache.
 const PATIENCE: Duration = Duration::from_secs(5);
 

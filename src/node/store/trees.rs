@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use super::Committer;
 use super::writer::Writer;
-use crate::antientropy::forest::{Health, STORE_AFTER};
+use crate::antientropy::forest::Health;
+use crate::antientropy::forest::disk::STORE_AFTER;
 use crate::antientropy::rebuild::RebuildStep;
 use crate::node::host::env::CommitMode;
 use crate::storage::{Batch, StorageError};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
-use crate::types::limits::{REBUILD_RECORDS, STORE_REGIONS};
+use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, STORE_REGIONS};
 use crate::types::time::Mono;
 
-/// The pause between two steps while there is something to rebuild. It leaves processor time and the disk to clients.
+/// The pause between two steps while there is something to rebuild, or the log is too long. It leaves processor time and the disk to clients.
 const REBUILD_REST: Duration = Duration::from_millis(2);
 /// The pause between two steps when there is nothing to rebuild.
 const STORE_REST: Duration = Duration::from_millis(500);
@@ -32,7 +33,11 @@ pub async fn tend(committer: Committer, metrics: Arc<Metrics>, mode: CommitMode)
                 metrics.repair.tree_bytes.set(u64::try_from(health.memory).unwrap_or(u64::MAX));
                 metrics.repair.tree_rebuilds.set(u64::try_from(health.in_rebuild).unwrap_or(u64::MAX));
                 let goes_on = health.in_rebuild > 0 && rebuild(&committer, mode, &mut unfinished).await;
-                if goes_on && !health.is_stalled { REBUILD_REST } else { STORE_REST }
+                if (goes_on && !health.is_stalled) || health.is_log_behind {
+                    REBUILD_REST
+                } else {
+                    STORE_REST
+                }
             }
             Err(Cause::Overloaded(delay)) => delay,
             Err(_) if committer.has_failed() => return,
@@ -83,24 +88,34 @@ impl Writer {
         Ok(None)
     }
 
-    /// Stores some regions, or `all`, and deletes the trees of dropped keyspaces.
+    /// Stores some regions, or `all`, and deletes old entries of their log and the trees of dropped keyspaces.
     pub(super) fn tend(&self, all: bool) -> Result<Health, Cause> {
+        let may_log = self.level().brings().tree_log;
         let mut forest = self.forest.lock();
+        if may_log {
+            forest.allow_log();
+        }
         let now = self.clock.mono();
         let (before, most) = match all {
             true => (Mono(u64::MAX), usize::MAX),
             false => (now.minus(STORE_AFTER), STORE_REGIONS),
         };
         let (batch, count) = forest.store(before, most);
-        for writes in batch.writes.chunks(STORE_REGIONS) {
+        // An ordinary store must be one batch with its entries of the log, because the forest does not hear of a part.
+        for writes in batch.writes.chunks(2 * STORE_REGIONS) {
             self.write(&Batch { writes: writes.to_vec() })?;
         }
         forest.stored(count);
+        let trimmed = forest.trim(COMMIT_GROUP);
+        if !trimmed.writes.is_empty() {
+            self.write(&trimmed)?;
+            forest.trimmed(&trimmed);
+        }
         let map = self.map.borrow().clone();
         let gone = forest.forget(|tree| map.has_dropped(tree.keyspace));
         for writes in gone.writes.chunks(STORE_REGIONS) {
             self.write(&Batch { writes: writes.to_vec() })?;
         }
-        Ok(forest.health())
+        Ok(Health { is_log_behind: forest.is_log_behind(now), ..forest.health() })
     }
 }

@@ -285,10 +285,8 @@ impl Writer {
             "the Merkle tree must not be told of a record that the batch does not write"
         );
         let mut forest = attempt::lock(&self.forest).map_err(storage_cause)?;
+        let announced = forest.before_writes(records, &debts, batch);
         for (storage_key, change) in records {
-            if let Some(mark) = forest.before_write(storage_key) {
-                batch.writes.insert(0, mark);
-            }
             if let Some(since) = change.dead_since {
                 batch.put(schema::dead_key(since, storage_key), Vec::new());
             }
@@ -298,6 +296,7 @@ impl Writer {
         for (storage_key, change) in records {
             forest.written(now, storage_key, *change);
         }
+        forest.after_writes(announced);
         for debt in debts {
             self.metrics.repair.blind_writes.inc();
             forest.owe(now, debt);
