@@ -14,6 +14,8 @@
 //!    starts again when the target is back.
 //! 6. When all hints are sent and answered, the delivery looks for new ones after a pause. If there are none,
 //!    the target has all its hints.
+//! 7. When a pass has lasted for [`BACKLOG_URGENT`], late answers let the window grow too. A target that serves clients always
+//!    answers late, and with the smallest window it would get its hints more slowly than they were made.
 //!
 //! Invariants: no hint is in flight twice at the same time. The bytes in flight exceed the window only if a
 //! single hint is larger than it.
@@ -22,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::machine::Machine;
+use crate::types::limits::BACKLOG_URGENT;
 use crate::types::time::Mono;
 
 /// The limits for the delivery of hints to one target.
@@ -119,6 +122,8 @@ pub struct Delivery {
     more: bool,
     /// Whether this pass has found any hint for the target.
     found: bool,
+    /// When this pass began.
+    began: Mono,
     window: u64,
     /// The time of the target's fastest answer in the current period, and in the period before. In
     /// microseconds.
@@ -147,6 +152,7 @@ impl Delivery {
             cursor: 0,
             more: false,
             found: false,
+            began: Mono(0),
             window,
             fastest: [u64::MAX; 2],
             fastest_window: 0,
@@ -164,7 +170,8 @@ impl Delivery {
         self.flying.values().map(|flying| flying.bytes).sum()
     }
 
-    fn begin_pass(&mut self, effects: &mut Vec<Effect>) {
+    fn begin_pass(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        self.began = now;
         self.cursor = 0;
         self.more = false;
         self.found = false;
@@ -237,11 +244,10 @@ impl Delivery {
     fn answered(&mut self, now: Mono, seq: u64, answer: Answer, effects: &mut Vec<Effect>) {
         let Some(flying) = self.flying.remove(&seq) else { return };
         match answer {
-            Answer::Stored => {
+            Answer::Stored | Answer::TooOld => {
                 effects.push(Effect::Forget(seq));
                 self.adapt(now, flying);
             }
-            Answer::TooOld => effects.push(Effect::Forget(seq)),
             Answer::Refused => {
                 self.window = (self.window / 2).max(self.pace.window.0);
                 self.pause_end = now + self.pace.pause;
@@ -263,7 +269,7 @@ impl Delivery {
         self.fastest[0] = self.fastest[0].min(took);
         let fastest = self.fastest[0].min(self.fastest[1]);
         let late = u64::try_from(self.pace.delay.as_micros()).unwrap_or(u64::MAX);
-        if took.saturating_sub(fastest) <= late {
+        if took.saturating_sub(fastest) <= late || now >= self.began + BACKLOG_URGENT {
             // The window grows by its smallest size in each round trip.
             let step = self.pace.window.0.saturating_mul(flying.bytes) / self.window.max(1);
             self.window = (self.window + step.max(1)).min(self.pace.window.1);
@@ -282,7 +288,7 @@ impl Machine for Delivery {
         match event {
             Event::Up if !self.up => {
                 self.up = true;
-                self.begin_pass(effects);
+                self.begin_pass(now, effects);
             }
             Event::Up => {}
             Event::Down => self.stop(),
@@ -291,7 +297,7 @@ impl Machine for Delivery {
             Event::Wake if !self.up => {}
             Event::Wake => {
                 let idle = self.queue.is_empty() && self.flying.is_empty() && !self.loading && !self.more;
-                if idle { self.begin_pass(effects) } else { self.pump(now, effects) }
+                if idle { self.begin_pass(now, effects) } else { self.pump(now, effects) }
             }
         }
     }

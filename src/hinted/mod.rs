@@ -14,8 +14,8 @@
 //! (`sloppy`). The hint is then the only copy of the write on that node, and reads can find it by its key.
 //!
 //! Caveats:
-//! - Some writes get no hint, because there are limits: a time, bytes for each target, bytes for all, and a
-//!   share of the disk. A hint is also lost if its disk is lost. Anti-entropy then makes the replicas equal.
+//! - Some writes get no hint, because there are limits: a time, a share of the disk, and any number of bytes that the
+//!   operator has set. A start reads all hints, so it takes longer while there are many. A hint is also lost if its disk is lost. Anti-entropy then makes the replicas equal.
 //!   At a limit the write itself goes on, unless it is sloppy and the hint would be its only copy.
 //! - Anti-entropy can't help if no home replica has the write, but only fallbacks. Such a write is lost if the
 //!   hint can't be delivered any more (see the last point).
@@ -28,5 +28,6 @@
 pub mod delivery;
 pub mod heirs;
 pub mod kept;
+mod numbers;
 pub mod progress;
 pub mod queue;

@@ -14,22 +14,24 @@
 //! 1. The counted sizes are never smaller than what is stored. A hint is counted before it is written, and
 //!    subtracted after it was deleted.
 //! 2. No hint is stored past a limit, and the refusal says which limit it was.
-//! 3. The [`Book`] knows the sequence number of each stored hint, which takes about 20 bytes of memory for each. So nobody has
+//! 3. The [`Book`] knows where the stored hints are, by their sequence numbers (`numbers.rs`). So nobody has
 //!    to search the storage for the first one. Such a search would have to skip all hints that were deleted lately.
 //!    After a failed sync the book may lack a stored hint. But then the node stops, and the next start finds the hint.
 //!
 //! Caveat: if one old hint stays while many later ones are deleted, each page that begins with it must still skip them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::numbers::Numbers;
 use super::progress::Rate;
 use crate::storage::schema;
 use crate::storage::{Batch, Storage, StorageError};
+use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs, millis};
 
@@ -156,7 +158,7 @@ pub struct Book {
     limits: Limits,
     accounts: BTreeMap<NodeId, Account>,
     /// For each target, the sequence numbers of the hints that its account counts.
-    counted: BTreeMap<NodeId, BTreeSet<u64>>,
+    counted: BTreeMap<NodeId, Numbers>,
     missed: BTreeMap<NodeId, Missed>,
     /// The size of the disk in bytes; `None` if it is not known.
     disk: Option<u64>,
@@ -186,7 +188,7 @@ impl Book {
                 account.hints += 1;
                 account.bytes += length(key.len() + value.len());
                 account.since = account.since.or(Some(kept_at(seq)));
-                book.counted.entry(target).or_default().insert(seq);
+                book.counted.entry(target).or_default().add(seq);
                 book.last = book.last.max(seq);
             }
             true
@@ -286,7 +288,7 @@ impl Book {
         account.hints += 1;
         account.bytes += bytes;
         account.since.get_or_insert(now);
-        self.counted.entry(target).or_default().insert(seq);
+        self.counted.entry(target).or_default().add(seq);
         self.last = seq;
         let mut batch = Batch::new();
         batch.put(key, value);
@@ -297,14 +299,27 @@ impl Book {
     }
 
     /// The sequence number of the first hint for `target` that follows the number `after`. It may not be written yet.
+    /// Among very many hints the number can be a little too low.
     pub fn next_after(&self, target: NodeId, after: u64) -> Option<u64> {
-        self.counted.get(&target)?.range((Bound::Excluded(after), Bound::Unbounded)).next().copied()
+        self.counted.get(&target)?.next_after(after)
+    }
+
+    /// How far the delivery is behind. `reachable_for` says for how long a target has been able to take hints, if it is now.
+    pub fn backlog(&self, now: WallMs, reachable_for: impl Fn(NodeId) -> Option<Duration>) -> Backlog {
+        let mut backlog = Backlog::default();
+        for (target, numbers) in &self.counted {
+            let Some(first) = numbers.next_after(0) else { continue };
+            let age = Duration::from_millis(now.0.saturating_sub(kept_at(first).0));
+            backlog.oldest = backlog.oldest.max(age);
+            backlog.workable = backlog.workable.max(age.min(reachable_for(*target).unwrap_or_default()));
+        }
+        backlog
     }
 
     /// Subtracts the hint with the number `seq` from the counts, because it was deleted or could not be written. A second call
     /// for the same hint does nothing.
     pub fn strike(&mut self, target: NodeId, seq: u64, bytes: u64) {
-        let was_counted = self.counted.get_mut(&target).is_some_and(|counted| counted.remove(&seq));
+        let was_counted = self.counted.get_mut(&target).is_some_and(|counted| counted.remove(seq));
         if let Some(account) = self.accounts.get_mut(&target).filter(|_| was_counted) {
             account.hints = account.hints.saturating_sub(1);
             account.bytes = account.bytes.saturating_sub(bytes);

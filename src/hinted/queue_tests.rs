@@ -191,3 +191,17 @@ fn a_damaged_hint_is_passed_over_and_named() {
     let page = page(&storage, A, 0, 10, u64::MAX).expect("readable");
     assert_eq!((page.hints.len(), page.damaged.len()), (1, 1));
 }
+
+#[test]
+fn hints_are_workable_only_since_their_target_is_back() {
+    let mut book = Book::load(&MemoryStorage::new(), limits()).expect("readable");
+    book.add(WallMs(1_000), A, b"key", b"record", false).expect("there is room");
+    let last = book.add(WallMs(4_000), B, b"key", b"record", false).expect("there is room");
+    let seconds = |book: &Book, back: u64| {
+        let backlog = book.backlog(WallMs(9_000), |target| (target == B).then(|| Duration::from_secs(back)));
+        (backlog.oldest.as_secs(), backlog.workable.as_secs())
+    };
+    assert_eq!([seconds(&book, 2), seconds(&book, 60)], [(8, 2), (8, 5)]);
+    book.strike(B, last.seq, last.bytes);
+    assert_eq!(seconds(&book, 60), (8, 0));
+}

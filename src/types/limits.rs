@@ -329,11 +329,6 @@ pub const HINT_WINDOW_DEFAULT: Duration = Duration::from_secs(3 * 3_600);
 /// than hints, or an old hint could bring back a purged key. So a week here means that tombstones are kept
 /// for more than a week.
 pub const HINT_WINDOW_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// The most bytes of hints that a node stores for one unreachable node: about a million small writes.
-pub const HINT_TARGET_BYTES_DEFAULT: u64 = 256 << 20;
-/// The most bytes of hints that a node stores for all other nodes together. All hints are read at each start,
-/// which takes a second or two.
-pub const HINT_TOTAL_BYTES_DEFAULT: u64 = 1 << 30;
 /// The greatest share of the disk that hints may take, in percent. What a node stores for other nodes must
 /// leave room for its own data.
 pub const HINT_DISK_PERCENT_DEFAULT: u64 = 10;
@@ -349,12 +344,10 @@ pub const RESERVE_PART_FOR_READS: u64 = 2;
 /// The same for the records of transactions. They have their own part, so that they can't use up that of reads.
 pub const RESERVE_PART_FOR_LEDGER: u64 = 8;
 /// The greatest value that can be configured for the limits on stored bytes of hints (for one node and for
-/// all nodes).
+/// all nodes). It is also their default, so that only the share of the disk limits hints.
 pub const HINT_BYTES_MAX: u64 = 1 << 40;
-/// How many bytes of hints are sent to one node in a second.
-pub const HINT_RATE_DEFAULT: u64 = 16 << 20;
 /// The greatest rate that can be configured for sending hints, in bytes per second. It is as fast as the
-/// network.
+/// network, and is the default.
 pub const HINT_RATE_MAX: u64 = 10 << 30;
 /// The least and the greatest number of bytes of hints in flight to one node: 14 small hints, or about 450.
 pub const HINT_WINDOW_BYTES: (u64, u64) = (16 << 10, 512 << 10);

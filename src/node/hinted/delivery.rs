@@ -53,6 +53,8 @@ async fn deliver_with(hints: Arc<Hints>, links: Arc<Links>, target: NodeId, mut 
         wake: None,
     };
     let mut is_up = false;
+    let mut show = tokio::time::interval(HINT_PAUSE);
+    show.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         // The map is read only once in each round. A second read could swallow the notice that the target has left.
         let map = maps.borrow_and_update().clone();
@@ -85,6 +87,10 @@ async fn deliver_with(hints: Arc<Hints>, links: Arc<Links>, target: NodeId, mut 
         };
         let event = tokio::select! {
             biased;
+            _ = show.tick() => {
+                runner.hints.show_backlog(target, is_up);
+                continue;
+            }
             event = incoming.recv() => match event {
                 Some(event) => event,
                 None => return,
@@ -141,6 +147,7 @@ impl Runner {
             if kept && let Err(cause) = hints.hand_on(target).await {
                 tracing::warn!(%target, ?cause, "hints of a node that has left can't be handed on now");
             }
+            hints.show_backlog(target, false);
             // A write that began before the map changed may still add a hint.
             tokio::select! {
                 biased;
@@ -187,6 +194,7 @@ impl Runner {
                     if self.hints.book().all_delivered(self.target) {
                         let now = self.hints.clock.wall();
                         self.hints.metrics.workers.idle(Work::Hints, Some(now));
+                        self.hints.show_backlog(self.target, true);
                     }
                 }
                 Effect::Arm(at) => self.wake = Some(at),

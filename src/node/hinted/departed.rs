@@ -1,5 +1,5 @@
 //! Hands on the hints for a node that has left the cluster to the nodes that are home replicas of their keys
-//! now (see `src/hinted/heirs.rs`). This happens one page at a time, with pauses.
+//! now (see `src/hinted/heirs.rs`). This happens one page at a time, with pauses that shrink as the work lasts.
 //!
 //! Invariants:
 //! 1. If this node is one of those home replicas, it stores the record itself. The hint is deleted only after
@@ -15,8 +15,8 @@ use super::{Hints, bytes_only};
 use crate::hinted::heirs::{HintAction, hint_action};
 use crate::hinted::queue::Hint;
 use crate::node::store::job::{Incoming, Job, Origin};
-use crate::replica::sweep;
 use crate::storage::Batch;
+use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
 use crate::types::limits::{SWEEP_BYTES, SWEEP_RECORDS};
@@ -31,6 +31,7 @@ impl Hints {
     pub(crate) async fn hand_on(self: &Arc<Hints>, target: NodeId) -> Result<(), Cause> {
         let mut after = 0;
         let mut handed_on = 0;
+        let since = self.clock.mono();
         loop {
             let began = self.clock.mono();
             // First the deletions that are in the queue must be done. Otherwise the page would still have
@@ -53,7 +54,8 @@ impl Hints {
                 break;
             }
             let took = Duration::from_micros(self.clock.mono().micros_since(began));
-            tokio::time::sleep(sweep::rest(took, true)).await;
+            let backlog = Backlog::of(Duration::from_micros(began.micros_since(since)));
+            tokio::time::sleep(backlog.rest(took, true)).await;
         }
         if handed_on > 0 {
             tracing::info!(%target, handed_on, "hints of a node that has left are handed on");

@@ -14,7 +14,7 @@
 pub mod delivery;
 pub mod departed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,12 +36,13 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::{Metrics, NotKept};
+use crate::telemetry::workers::Work;
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
 use crate::types::limits::{
     HINT_DELAY, HINT_PAGE_BYTES, HINT_PAGE_ITEMS, HINT_PAUSE, HINT_WINDOW_BYTES, RETRY_DELAY,
 };
-use crate::types::time::{WallMs, WallRange};
+use crate::types::time::{Mono, WallMs, WallRange};
 use crate::version::codec;
 use crate::version::record::Record;
 
@@ -49,6 +50,8 @@ use crate::version::record::Record;
 pub struct Hints {
     pub(crate) me: NodeId,
     book: Mutex<Book>,
+    /// Since when each target that is reachable has been so.
+    reachable: Mutex<BTreeMap<NodeId, Mono>>,
     pub(crate) committer: Committer,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: Arc<Metrics>,
@@ -77,7 +80,7 @@ impl Hints {
         let window = HINT_WINDOW_BYTES;
         let pace = Pace { rate, window, delay: HINT_DELAY, pause: HINT_PAUSE };
         let book = Mutex::new(Book::load(storage, limits)?);
-        let hints = Hints { me, book, committer, clock, metrics, pace, map };
+        let hints = Hints { me, book, reachable: Mutex::default(), committer, clock, metrics, pace, map };
         hints.show(&hints.book());
         Ok(hints)
     }
@@ -91,6 +94,21 @@ impl Hints {
             book.accounts().values().fold((0, 0), |(h, b), account| (h + account.hints, b + account.bytes));
         self.metrics.hints_waiting.set(hints);
         self.metrics.hint_bytes.set(bytes);
+    }
+
+    /// Notes whether a target can take hints now, and reports how far the delivery to all targets is behind.
+    pub(super) fn show_backlog(&self, target: NodeId, is_up: bool) {
+        let now = self.clock.mono();
+        let mut reachable = self.reachable.lock();
+        if is_up {
+            reachable.entry(target).or_insert(now);
+        } else {
+            reachable.remove(&target);
+        }
+        let reachable_for =
+            |target| reachable.get(&target).map(|since| Duration::from_micros(now.micros_since(*since)));
+        let backlog = self.book().backlog(self.clock.wall(), reachable_for);
+        self.metrics.workers.backlog(Work::Hints, backlog);
     }
 
     /// Whether the configuration has switched hints off.

@@ -28,7 +28,6 @@ const _: () = assert!(HINT_WINDOW_BYTES.0 < HINT_WINDOW_BYTES.1 && HINT_WINDOW_B
 const _: () = assert!(SWEEP_RECORDS <= COMMIT_GROUP && SWEEP_REST.0 < SWEEP_REST.1);
 const _: () = assert!(TRANSFERS_OF_SOURCE <= TRANSFERS);
 const _: () = assert!(TRANSFER_LARGE * TRANSFER_BYTES < MESSAGE_BYTES_MAX);
-const _: () = assert!(HINT_TARGET_BYTES_DEFAULT <= HINT_TOTAL_BYTES_DEFAULT);
 const _: () = assert!(TIMEOUT_MAX.as_millis() < MESSAGE_AGE_MAX.as_millis());
 const _: () = assert!(NODES_MAX < u16::MAX as usize);
 const _: () = assert!(GOSSIP_ADDRESS_BYTES + NAME_BYTES + 128 <= GOSSIP_STATE_BYTES);
