@@ -270,3 +270,40 @@ fn what_stands_behind_many_that_are_too_new_is_found() {
     let cost = talk_of(salt(), &settling, &mut a, &mut b, |_, _| {});
     assert_eq!((a.get(&sort_key(LAST)), cost.whole), (None, false), "{cost:?}");
 }
+
+/// Both replicas have records that the other lacks, and some ranges have more of them than fit into an answer.
+#[test]
+fn ranges_find_all_differences_of_a_large_leaf_in_few_reads() {
+    use super::super::ranges::ListedRange;
+    use super::super::records::{Within, span_of};
+
+    let mut a = Replica::default();
+    let mut b = Replica::default();
+    (0..3_000).for_each(|number| assert!(a.merge(&sort_key(2 * number), 1_u64.to_be_bytes())));
+    (0..4_000).for_each(|number| assert!(b.merge(&sort_key(3 * number), 1_u64.to_be_bytes())));
+    let read = Cell::new(0);
+    let counting = |key: &[u8], value: &[u8]| {
+        read.set(read.get() + 1);
+        summary_of(key, value)
+    };
+    let leaf = TreeNode::leaf_of(schema::slot(b"one"));
+    let mut rest = span_of(PLACE, leaf);
+    let mut fetched = 0;
+    let mut sent = 0;
+    while rest.from < rest.to {
+        let own =
+            Within { stored: StoredRecords { storage: &a.storage, summary_of: &counting }, span: &rest };
+        let own = ListedRange::first(&own, PLACE, leaf, &rest).expect("read");
+        let list: Vec<u64> = own.records.iter().map(|record| Salt::WIDE.shorten(record.item)).collect();
+        let theirs =
+            Within { stored: StoredRecords { storage: &b.storage, summary_of: &counting }, span: &own.span };
+        let answer = compare_in_order(&theirs, PLACE, leaf, &list, LIST_MAX, Salt::WIDE).expect("read");
+        let own = own.covered_by(&answer).expect("a sound answer");
+        let resolved = resolve(Conflicts::Lww, &own.records, Salt::WIDE, &answer, &Settling::NONE);
+        fetched += resolved.fetch.len();
+        sent += resolved.send.len();
+        rest.from = own.span.to;
+    }
+    assert_eq!((fetched, sent), (3_000, 2_000));
+    assert!(read.get() < 2 * 7_000, "{} records were read", read.get());
+}

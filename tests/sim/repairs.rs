@@ -1,8 +1,15 @@
-//! Passes of anti-entropy that take long.
+//! Passes of anti-entropy that take long, or bring much.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use quoral::types::key::Position;
+use quoral::node::store::job::{Incoming, Job, Origin};
+use quoral::storage::schema;
+use quoral::types::ids::{NodeId, PartitionId};
+use quoral::types::key::{Key, Position};
+use quoral::version::codec;
+use quoral::version::hlc::Stamp;
+use quoral::version::record::{LwwVersion, Payload, Record};
 
 use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather};
@@ -56,4 +63,66 @@ fn a_long_exchange_is_left_to_one_peer() {
         cluster.step();
     }
     assert_eq!(received(&cluster), (300, 0), "records received, and received in vain, in {took} ms");
+}
+
+/// Stores an old version of a key on one host only.
+fn plant(cluster: &Cluster, host: usize, key: &Key) {
+    let keyspace = cluster.first_map.keyspaces[0].id;
+    let payload = Payload::Value("v".into());
+    let record = Record::Lww(LwwVersion {
+        stamp: Stamp(5),
+        node: NodeId(1),
+        payload,
+        expires_at: None,
+        request: None,
+    });
+    let incoming = Incoming {
+        storage_key: schema::record_key(PartitionId(3), keyspace, key),
+        bytes: codec::encode_record(&record).into(),
+        record: Arc::new(record),
+        origin: Origin::Copy,
+        old_hint: None,
+        entry: None,
+    };
+    let node = cluster.hosts[host].service().expect("it serves");
+    node.coordinator.committer.submit(Job::Apply(incoming, Box::new(|stored| drop(stored.expect("stored")))));
+}
+
+/// A node has missed records in many leaves, and in one leaf more than fit into an answer. It has them long before the next interval,
+/// and needs few syncs for them, whether it asks or answers.
+#[test]
+fn a_node_that_was_away_catches_up_at_once_and_in_pages() {
+    apart!();
+    let spread = (0..600).map(|number| Key::new(format!("k{number}"), ""));
+    let rows = (0..4_400).map(|number| Key::new("one", format!("{number}")));
+    let keys: Vec<Key> = spread.chain(rows).map(|key| key.expect("valid")).collect();
+    for (away, source) in [(0, 1), (1, 0)] {
+        let weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 2 };
+        let upkeep = Upkeep { interval_ms: 60_000, read_repair: false, window_ms: Some(0), ..Upkeep::USUAL };
+        let plain = Setup::plain(2, &[0, 0], weather);
+        let mut cluster =
+            Cluster::new(Setup { spaces: plain.spaces[..1].to_vec(), upkeep, sync_ms: 2, ..plain });
+        cluster.until_ready(10_000);
+        cluster.run_for(1_000);
+        cluster.crash(away, 1, false);
+        keys.iter().for_each(|key| plant(&cluster, source, key));
+        cluster.run_for(1_000);
+        let syncs = cluster.hosts[away].storage.syncs();
+        cluster.bounce(away);
+        let received = |cluster: &Cluster| {
+            cluster.hosts[away].service().map_or(0, |node| node.coordinator.metrics.repair.received.get())
+        };
+        let until = cluster.now_ms() + 5_000;
+        while received(&cluster) < keys.len() as u64 {
+            assert!(cluster.now_ms() < until, "host {away} has only {} records", received(&cluster));
+            cluster.step();
+        }
+        let total = |host: usize| {
+            let node = cluster.hosts[host].service().expect("it serves");
+            node.coordinator.committer.with_forest(|forest| forest.total())
+        };
+        assert!(total(away).is_some() && total(away) == total(source), "host {away} differs");
+        let syncs = cluster.hosts[away].storage.syncs() - syncs;
+        assert!(syncs < 100, "host {away} needs {syncs} syncs for {} records", keys.len());
+    }
 }
