@@ -1,9 +1,9 @@
-//! Makes a new version on the node that coordinates a write: one stamp, one dot, one batch.
+//! Makes a new version on the node that coordinates a write: one stamp, one batch.
 //!
 //! Invariants:
 //! 1. No dot (the unique name of a version) is issued twice. A line (all dots with the same actor epoch) is
 //!    continued only if the stored local mark says that this incarnation of the data directory issued its
-//!    last dot, and if neither the record nor the client's context knows a greater counter of the line.
+//!    last dot, and if the record and the client's context together know that dot and no later one (`lines`).
 //!    Otherwise the node begins a new actor epoch that neither of them knows (known failures F10, F11;
 //!    riak_kv#679).
 //! 2. Every actor epoch (the number of a line) is within a lease, which is a range of numbers that the node has
@@ -13,10 +13,12 @@
 //! 3. When a version is made, neither the stored record nor the client's context covers it. It removes only
 //!    the versions that the client's context covers. A context that names versions which this node never made
 //!    is refused.
+//! 4. Dead siblings count against no limit. A write folds them into one tombstone (`src/version/folding.rs`).
 
 use bytes::Bytes;
 
 use super::lease::LeaseEnd;
+use super::lines;
 use super::requests::{Fingerprint, RememberedRequest, WriteOutcome};
 use super::stored::{self, Line, LoadError};
 use crate::canary::{self, Canary};
@@ -24,12 +26,13 @@ use crate::storage::schema;
 use crate::storage::{Batch, Storage};
 use crate::types::ids::{ActorEpoch, Incarnation, NodeId, RequestId};
 use crate::types::limits::{
-    ACTOR_EPOCH_LEASE, PAST_REQUESTS, RECORD_BYTES_MAX, REQUEST_MEMORY, SIBLINGS_MAX,
+    ACTOR_EPOCH_LEASE, LANE_SINGLE_DOTS, PAST_REQUESTS, RECORD_BYTES_MAX, REQUEST_MEMORY, SIBLINGS_MAX,
 };
 use crate::types::policy::Conflicts;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::{Mono, WallMs, WallRange};
 use crate::version::codec;
 use crate::version::dvv::{Actor, Context, Dot};
+use crate::version::folding;
 use crate::version::hlc::{Hlc, Stamp};
 use crate::version::record::{Change, Digest, LwwOrder, LwwVersion, Payload, Record, Sibling, Summary};
 
@@ -44,6 +47,7 @@ pub struct Minter {
     clock: Hlc,
     next_epoch: u64,
     epoch_lease: u64,
+    has_lanes: bool,
 }
 
 impl Minter {
@@ -58,7 +62,13 @@ impl Minter {
             clock,
             next_epoch: durable_lease + 1,
             epoch_lease: durable_lease,
+            has_lanes: false,
         }
+    }
+
+    /// Lets new dots use all lanes of their line. The data directory must have the level for that.
+    pub fn allow_lanes(&mut self) {
+        self.has_lanes = true;
     }
 
     /// The node whose versions these are.
@@ -106,14 +116,13 @@ impl Minter {
         batch
     }
 
-    /// The next actor epoch that neither of the two contexts names. So no context covers a new version, even if a
+    /// The next actor epoch that `known` does not name. So no context covers a new version, even if a
     /// forged one claims to cover future versions.
-    fn unknown_epoch(&mut self, known: &Context, seen: &Context, batch: &mut Batch) -> ActorEpoch {
+    fn unknown_epoch(&mut self, known: &Context, batch: &mut Batch) -> ActorEpoch {
         loop {
             let epoch = self.epoch(batch);
             let actor = Actor { node: self.node, incarnation: self.incarnation, epoch };
-            let is_unknown = known.top(&actor) == 0 && seen.top(&actor) == 0;
-            if is_unknown || canary::is_on(Canary::DotTwice) {
+            if known.top(&actor) == 0 || canary::is_on(Canary::DotTwice) {
                 return epoch;
             }
         }
@@ -163,10 +172,12 @@ impl Minter {
 /// contexts make the node use up all incarnations.
 const LAST_INCARNATION: Incarnation = Incarnation(u64::MAX >> 1);
 
-/// The incarnations and actor epochs of `node` that a context names.
+/// The incarnations and the lines of `node` that a context names.
 fn actors_of(node: NodeId, context: &Context) -> impl Iterator<Item = (Incarnation, ActorEpoch)> {
-    let lines = context.vector().keys().chain(context.dots().iter().map(|dot| &dot.actor));
-    lines.filter(move |actor| actor.node == node).map(|actor| (actor.incarnation, actor.epoch))
+    let actors = context.vector().keys().chain(context.dots().iter().map(|dot| &dot.actor));
+    actors
+        .filter(move |actor| actor.node == node)
+        .map(|actor| (actor.incarnation, lines::line_of(actor.epoch)))
 }
 
 fn put_bound(batch: &mut Batch, bound: Option<Stamp>) {
@@ -264,7 +275,7 @@ pub enum MintError {
     /// The stored record of the key can't be read.
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// The record has as many siblings as allowed, and the write would add one.
+    /// The record has as many live siblings as allowed, and the write would add one.
     #[error("{0} siblings")]
     TooManySiblings(usize),
     /// The client's context names versions that this node has not made.
@@ -283,7 +294,7 @@ pub enum MintError {
 pub fn mint(
     storage: &dyn Storage,
     minter: &mut Minter,
-    now: WallMs,
+    now: WallRange,
     write: &Mint,
 ) -> Result<Minted, MintError> {
     mint_onto(replaced_by(storage, write)?, minter, now, write)
@@ -300,11 +311,11 @@ pub fn replaced_by(storage: &dyn Storage, write: &Mint) -> Result<Option<stored:
 pub fn mint_onto(
     old: Option<stored::Stored>,
     minter: &mut Minter,
-    now: WallMs,
+    now: WallRange,
     write: &Mint,
 ) -> Result<Minted, MintError> {
     let minted = match write.conflicts {
-        Conflicts::Lww => Ok(mint_lww(minter, now, write, old.map(|old| old.record.summary()))),
+        Conflicts::Lww => Ok(mint_lww(minter, now.believed, write, old.map(|old| old.record.summary()))),
         Conflicts::Siblings => mint_sibling(minter, now, write, old),
         Conflicts::Cas => unreachable!("the writes of a `cas` keyspace go to `node::consensus`"),
     };
@@ -368,7 +379,7 @@ fn mint_lww(minter: &mut Minter, now: WallMs, write: &Mint, old: Option<Summary>
 
 fn mint_sibling(
     minter: &mut Minter,
-    now: WallMs,
+    now: WallRange,
     write: &Mint,
     old: Option<stored::Stored>,
 ) -> Result<Minted, MintError> {
@@ -377,25 +388,16 @@ fn mint_sibling(
     }
     let mut batch = Batch::new();
     let old_digest = old.as_ref().map(|old| old.record.digest());
-    let (line, mut record) = match old {
+    let (mut line, mut record) = match old {
         Some(old) => (old.line, old.record),
         None => (None, Record::Siblings(Vec::new())),
     };
     minter.outlive(&write.seen, &mut batch);
     minter.outlive(&record.context(), &mut batch);
-    let mut past = write.seen.clone();
-    let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
-    past.keep_late_requests(WallMs(now.0.saturating_sub(memory)), PAST_REQUESTS);
-    let known = record.context();
-    let line = next_line(minter, line, &known, &past, &mut batch);
-    let actor = Actor { node: minter.node, incarnation: line.incarnation, epoch: line.epoch };
-    assert!(
-        known.top(&actor).max(past.top(&actor)) < line.counter || canary::is_on(Canary::DotTwice),
-        "a dot must be new: a version under a known one vanishes when it is merged"
-    );
-    let dot = Dot { actor, counter: line.counter };
-    let stamp = minter.stamp(now, record.stamp().max(write.above), &mut batch);
-    let before = record.versions();
+    let past = with_late_requests(write.seen.clone(), now.believed);
+    let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
+    let stamp = minter.stamp(now.believed, record.stamp().max(write.above), &mut batch);
+    let live_before = record.values(now.earliest).len();
     let bytes_before = record.payload_bytes();
     let sibling = Sibling {
         dot,
@@ -403,15 +405,18 @@ fn mint_sibling(
         request: write.request.map(|(id, _)| id),
         stamp,
         payload: write.payload.clone(),
-        expires_at: expires_at(now, write.ttl_ms),
+        expires_at: expires_at(now.believed, write.ttl_ms),
     };
-    record.replace(sibling).map_err(|mismatch| LoadError::Damaged(mismatch.to_string()))?;
-    // A forged context, which no node has given out, could make the record unreadable for ever.
-    if record.problem().is_some() {
-        return Err(MintError::Forged);
+    add(&mut record, sibling)?;
+    if let Some(past) = folding::past_of_dead(&record, dot, now.earliest) {
+        let past = with_late_requests(past, now.believed);
+        let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
+        let payload = Payload::Tombstone;
+        add(&mut record, Sibling { dot, past, request: None, stamp, payload, expires_at: None })?;
     }
-    if record.versions() > SIBLINGS_MAX && record.versions() > before {
-        return Err(MintError::TooManySiblings(before));
+    let live = record.values(now.earliest).len();
+    if live > SIBLINGS_MAX && live > live_before {
+        return Err(MintError::TooManySiblings(live_before));
     }
     // Replicas may have merged records that exceed both limits. A write that makes such a record smaller is
     // always allowed.
@@ -419,35 +424,51 @@ fn mint_sibling(
     if bytes > RECORD_BYTES_MAX && bytes > bytes_before {
         return Err(MintError::TooLarge(bytes));
     }
-    let made = Made { stamp, dot: Some(dot), line: Some(line), before: old_digest, record: &record };
+    let made = Made { stamp, dot: Some(dot), line, before: old_digest, record: &record };
     Ok(finish(batch, write, &made))
 }
 
-/// The line and the counter of the next dot. The line of the local mark is continued if neither `known` nor
-/// `seen` has a greater counter of it. Otherwise a new actor epoch begins, because a version whose dot is already
-/// covered by a context would vanish as soon as it is merged.
-fn next_line(
+/// Leaves only the request ids of writes that may still be repeated.
+fn with_late_requests(mut past: Context, now: WallMs) -> Context {
+    let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
+    past.keep_late_requests(WallMs(now.0.saturating_sub(memory)), PAST_REQUESTS);
+    past
+}
+
+fn add(record: &mut Record, sibling: Sibling) -> Result<(), MintError> {
+    record.replace(sibling).map_err(|mismatch| LoadError::Damaged(mismatch.to_string()))?;
+    // A forged context, which no node has given out, could make the record unreadable for ever.
+    record.problem().map_or(Ok(()), |_| Err(MintError::Forged))
+}
+
+/// Issues the dot of a new version with this `past`, and counts it in the local mark. The line of the mark is continued if possible.
+/// Otherwise a new actor epoch begins, because a version whose dot is already covered by a context would vanish as soon as it is merged.
+fn next_dot(
     minter: &mut Minter,
-    marked: Option<Line>,
-    known: &Context,
-    seen: &Context,
+    mark: &mut Option<Line>,
+    record: &Record,
+    past: &Context,
     batch: &mut Batch,
-) -> Line {
-    let own = marked.filter(|line| {
-        let actor = Actor { node: minter.node, incarnation: line.incarnation, epoch: line.epoch };
-        !canary::is_on(Canary::DotTwice)
-            && line.incarnation == minter.incarnation
-            && known.top(&actor) <= line.counter
-            && seen.top(&actor) <= line.counter
-    });
-    match own {
-        Some(line) => Line { counter: line.counter + 1, ..line },
-        None => Line {
-            incarnation: minter.incarnation,
-            epoch: minter.unknown_epoch(known, seen, batch),
-            counter: 1,
-        },
+) -> Dot {
+    let Minter { node, incarnation, .. } = *minter;
+    let mut known = record.context();
+    known.join(past);
+    let single_dots_max = if minter.has_lanes { LANE_SINGLE_DOTS } else { usize::MAX };
+    if let Some(line) = mark
+        && line.incarnation == incarnation
+        && !canary::is_on(Canary::DotTwice)
+        && let Some(dot) = lines::next_dot(node, *line, &known, &folding::replaced(record), single_dots_max)
+    {
+        assert!(
+            !known.covers(&dot),
+            "a dot must be new: a version under a known one vanishes when it is merged"
+        );
+        line.counter += 1;
+        return dot;
     }
+    let epoch = minter.unknown_epoch(&known, batch);
+    *mark = Some(Line { incarnation, epoch, counter: 1 });
+    Dot { actor: Actor { node, incarnation, epoch }, counter: 1 }
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@ use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
 use crate::types::limits::CLOCK_SKEW_DEFAULT;
 
+const NOW: WallRange = WallRange::exact(WallMs(1_000));
+
 fn minter(lease: u64) -> Minter {
     Minter::new(NodeId(1), Incarnation(7), Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT), lease)
 }
@@ -27,7 +29,7 @@ fn write(conflicts: Conflicts, seen: Context) -> Mint {
 }
 
 fn mint_and_write(storage: &MemoryStorage, minter: &mut Minter, write: &Mint) -> Minted {
-    let minted = mint(storage, minter, WallMs(1_000), write).expect("minted");
+    let minted = mint(storage, minter, NOW, write).expect("minted");
     storage.write(&minted.batch).expect("written");
     minted
 }
@@ -125,10 +127,10 @@ fn a_context_of_versions_not_yet_made_is_refused() {
     let storage = MemoryStorage::default();
     let mut m = minter(10);
     let forged = write(Conflicts::Siblings, covering(&[dot(11, 1)]));
-    assert_eq!(mint(&storage, &mut m, WallMs(1_000), &forged).err(), Some(MintError::Forged));
+    assert_eq!(mint(&storage, &mut m, NOW, &forged).err(), Some(MintError::Forged));
     let last_incarnation = Actor { incarnation: Incarnation(u64::MAX), ..dot(1, 1).actor };
     let forged = write(Conflicts::Siblings, covering(&[Dot { actor: last_incarnation, counter: 1 }]));
-    assert_eq!(mint(&storage, &mut m, WallMs(1_000), &forged).err(), Some(MintError::Forged));
+    assert_eq!(mint(&storage, &mut m, NOW, &forged).err(), Some(MintError::Forged));
     assert_eq!(storage.get(&forged.storage_key).expect("readable"), None, "nothing is stored");
     let honest = write(Conflicts::Siblings, covering(&[dot(10, 1)]));
     assert_eq!(mint_and_write(&storage, &mut m, &honest).dot, Some(dot(11, 1)));
@@ -192,7 +194,7 @@ fn the_limit_on_siblings_is_for_writes_that_add_one() {
     for _ in 0..SIBLINGS_MAX {
         mint_and_write(&storage, &mut m, &blind);
     }
-    let refused = mint(&storage, &mut m, WallMs(1_000), &blind).expect_err("one too many");
+    let refused = mint(&storage, &mut m, NOW, &blind).expect_err("one too many");
     assert_eq!(refused, MintError::TooManySiblings(SIBLINGS_MAX));
     let all = stored::load(&storage, &blind.storage_key).expect("readable").expect("there");
     let resolved = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, all.record.context()));
@@ -220,7 +222,7 @@ fn the_limit_on_bytes_is_for_writes_that_add_some() {
     let bytes = codec::encode_record(&merged);
     batch.put(blind.storage_key.clone(), stored::encode(&blind.storage_key, None, &bytes));
     storage.write(&batch).expect("written");
-    let refused = mint(&storage, &mut m, WallMs(1_000), &blind).expect_err("more bytes");
+    let refused = mint(&storage, &mut m, NOW, &blind).expect_err("more bytes");
     assert!(matches!(refused, MintError::TooLarge(bytes) if bytes > RECORD_BYTES_MAX), "{refused}");
     let one = covering(&[Dot { actor, counter: 1 }]);
     let fewer = mint_and_write(&storage, &mut m, &write(Conflicts::Siblings, one));

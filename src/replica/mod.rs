@@ -4,7 +4,7 @@
 //! stores the record. The functions here read it, compute what must change, and return a batch for the caller
 //! to write. They are synchronous, and take the storage, the time and everything else as arguments.
 //!
-//! - [`mint`] makes a new version on the node that coordinates the write, while its [`lease`] holds.
+//! - [`mint`] makes a new version on the node that coordinates the write, while its [`lease`] holds. [`lines`] chooses its dot.
 //! - [`apply`] merges a record that another node sent into the record that is stored here.
 //! - [`stamp_cache`] knows the stamps of stored `lww` versions, so that most writes need not read the old record.
 //!   [`stamp_warm_up`] fills it after a start.
@@ -53,6 +53,7 @@ pub mod index;
 pub mod journal;
 pub mod last_purge;
 pub mod lease;
+pub mod lines;
 pub mod live_entries;
 pub mod lost;
 pub mod mint;

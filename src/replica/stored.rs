@@ -17,14 +17,14 @@ use crate::version::codec::{self, BadBytes};
 use crate::version::record::{LwwOrder, Record};
 
 /// The local mark of a record. It says that this node has issued the dots (unique names of versions) of this
-/// line for the key, up to `counter`.
+/// line for the key, and how many.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     /// The incarnation of the data directory in which the line began.
     pub incarnation: Incarnation,
     /// The number of the line, which is unique within the incarnation.
     pub epoch: ActorEpoch,
-    /// The counter of the last dot that the node issued in the line.
+    /// How many dots the node has issued in all lanes of the line (`src/replica/lines.rs`).
     pub counter: u64,
 }
 

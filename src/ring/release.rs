@@ -84,6 +84,9 @@ pub struct Brings {
     pub leaf_ranges: bool,
     /// Whether the changes of Merkle trees are logged (`src/antientropy/change_log.rs`). An older release would not continue the log.
     pub tree_log: bool,
+    /// Whether a line of dots may have several lanes (`src/replica/lines.rs`). After a return to an older release, the node would take
+    /// the contexts that name them for forged. The level of the data directory decides.
+    pub lanes: bool,
 }
 
 impl ReleaseLevel {
@@ -135,6 +138,7 @@ impl ReleaseLevel {
             omissions: level >= 14,
             leaf_ranges: level >= 14,
             tree_log: level >= 14,
+            lanes: level >= 14,
         }
     }
 }

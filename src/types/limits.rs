@@ -42,9 +42,11 @@ pub const SESSION_KEYS: usize = 64;
 pub const SESSION_KEEPS: Duration = Duration::from_secs(3_600);
 /// When a key has more siblings than this, a warning is counted.
 pub const SIBLINGS_WARN: usize = 25;
-/// The most siblings that a key may have. A client's write that would add one more is refused. Replication
+/// The most live siblings that a key may have. A client's write that would add one more is refused. Replication
 /// and repair ignore this limit, because replicas would otherwise never become equal (riak_kv#1156).
 pub const SIBLINGS_MAX: usize = 100;
+/// When this many dots were replaced behind a live sibling, new dots go into another lane. Each takes about 25 bytes in its record.
+pub const LANE_SINGLE_DOTS: usize = 32;
 /// Largest encoded record that a client's write may produce, in bytes. It has room for a few siblings of the
 /// largest value.
 pub const RECORD_BYTES_MAX: usize = 48 << 20;

@@ -29,7 +29,7 @@
 //! - Between `lww` writes that overlap in time, the clocks decide which one wins. The module [`hlc`] says how
 //!   far a wrong clock can influence that.
 //! - A version whose time to live is over counts as a tombstone. No node has to rewrite it, because every
-//!   reader compares its expiry time with the clock.
+//!   reader compares its expiry time with the clock. A write replaces the dead siblings of its key ([`folding`]).
 //!
 //! The files: [`dvv`] has dots and contexts, [`hlc`] the clock for stamps, [`record`] the records and their
 //! merge, [`codec`] their encoded form, [`session`] the tokens with which a client reads its own writes, and
@@ -40,6 +40,7 @@ pub mod codec;
 pub mod dvv;
 pub mod entries;
 pub mod fingerprint;
+pub mod folding;
 pub mod hlc;
 pub mod median;
 pub mod payload;

@@ -159,6 +159,19 @@ fn live(payload: &Payload, stamp: Stamp, expires_at: Option<WallMs>, now: WallMs
 }
 
 impl Sibling {
+    /// Whether this version has a value that has not expired at time `now`.
+    pub fn is_live(&self, now: WallMs) -> bool {
+        live(&self.payload, self.stamp, self.expires_at, now).is_some()
+    }
+
+    /// Adds the names of this version to a context, but not its past.
+    pub fn add_to(&self, context: &mut Context) {
+        context.insert(self.dot);
+        if let Some(request) = self.request {
+            context.insert_request(request, self.stamp.wall());
+        }
+    }
+
     /// Whether this version's write replaced `other`.
     pub fn replaces(&self, other: &Sibling) -> bool {
         self.past.covers(&other.dot) || other.request.is_some_and(|request| self.past.has_request(request))
@@ -287,10 +300,7 @@ impl Record {
         if let Record::Siblings(set) = self {
             for sibling in set {
                 context.join(&sibling.past);
-                context.insert(sibling.dot);
-                if let Some(request) = sibling.request {
-                    context.insert_request(request, sibling.stamp.wall());
-                }
+                sibling.add_to(&mut context);
             }
         }
         context

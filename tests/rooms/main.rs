@@ -11,6 +11,7 @@
 //! - [`dead_rows`]: scans behind deleted and expired rows.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
+//! - [`siblings`]: dead versions beside live ones, over many writes.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
@@ -27,6 +28,7 @@ mod index;
 mod map_format;
 mod model;
 mod mounts;
+mod siblings;
 mod storage_conformance;
 mod storage_disk;
 mod storage_file_systems;

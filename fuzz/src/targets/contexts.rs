@@ -10,6 +10,7 @@ use quoral::storage::Storage as _;
 use quoral::storage::memory::MemoryStorage;
 use quoral::types::ids::RequestId;
 use quoral::types::policy::Conflicts;
+use quoral::types::time::WallRange;
 use quoral::version::codec;
 use quoral::version::dvv::Context;
 use quoral::version::hlc::{Hlc, Stamp};
@@ -95,7 +96,7 @@ fn write_with(seen: &codec::ClientContext, held: &[u8]) {
             until: None,
             request: new_ids.next().map(|id| (id, Fingerprint::of(&storage_key, &payload))),
         };
-        let Ok(minted) = mint::mint(&storage, &mut minter, NOW, &write) else { continue };
+        let Ok(minted) = mint::mint(&storage, &mut minter, WallRange::exact(NOW), &write) else { continue };
         storage.write(&minted.batch).expect("memory has no limit");
         let now = stored::load(&storage, &storage_key).expect("the new version can be read");
         let now = now.expect("it was written").record;

@@ -166,7 +166,7 @@ impl Writer {
         let write = Mint { above: write.above.max(since), ..write.clone() };
         let minted = {
             let mut minter = self.minter.lock();
-            mint::mint_onto(None, &mut minter, self.clock.wall(), &write)
+            mint::mint_onto(None, &mut minter, self.clock.wall_range(), &write)
         };
         let minted = self.write_minted(&write.storage_key, minted.map_err(mint_cause)?, None)?;
         assert!(minted.stamp >= since, "what has arrived since the damage would win against the new write");

@@ -26,7 +26,10 @@ impl Writer {
         if bytes >= CHECKED_TWICE_BYTES && self.storage.check_room(bytes as u64) == Err(StorageError::Full) {
             return Err(self.disk_full());
         }
-        let now = self.clock.wall();
+        let now = self.clock.wall_range();
+        if write.conflicts == Conflicts::Siblings && self.level().brings().lanes {
+            self.minter.lock().allow_lanes();
+        }
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
         let minter = || {
@@ -46,7 +49,7 @@ impl Writer {
             }
             match stored::previous(&*self.storage, key, cached).map_err(storage_cause)? {
                 Previous::Version(stored) => {
-                    let minted = mint::mint_above(stored, &mut *minter()?, now, write);
+                    let minted = mint::mint_above(stored, &mut *minter()?, now.believed, write);
                     return self.write_minted(key, minted, None);
                 }
                 previous => previous.load(&*self.storage, key).map_err(MintError::from),

@@ -5,13 +5,19 @@
 //! of, and for each write the set of writes that its client had really seen. A record must contain exactly
 //! those writes that no other known write has replaced (G4). If one is missing, a write was lost; if there is
 //! one more, a replaced write has come back. Sets of writes are stored as the bits of a number.
+//!
+//! A value that expires does so at once, and a record may lack it from then on. What it has replaced must never come back.
 
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quoral::replica::lines;
+use quoral::replica::stored;
 use quoral::types::ids::{ActorEpoch, Incarnation, NodeId};
+use quoral::types::time::WallMs;
 use quoral::version::dvv::{Actor, Context, Dot};
+use quoral::version::folding;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{Payload, Record, Sibling};
 
@@ -19,6 +25,20 @@ use super::{Start, World, assert_found, assert_sound, assert_sound_deep};
 
 /// A set of writes: a bit for each.
 type Writes = u16;
+
+/// The only time of the model.
+const NOW: WallMs = WallMs(1);
+
+/// Which version replaces those that have expired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Heir {
+    /// A tombstone of its own, as it should.
+    Tombstone,
+    /// The new value.
+    Value,
+    /// A tombstone that does not cover their pasts.
+    WithoutPasts,
+}
 
 /// What the search may do, and which rules hold.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +66,10 @@ struct Setup {
     judge_causes: bool,
     /// The most siblings that a record may have.
     bound: usize,
+    /// Whether there are puts whose values expire, and what replaces these.
+    expiry: Option<Heir>,
+    /// How many single dots of a lane may be replaced before the next lane is used.
+    single_dots_max: usize,
 }
 
 const SOUND: Setup = Setup {
@@ -61,6 +85,8 @@ const SOUND: Setup = Setup {
     new_incarnations: true,
     judge_causes: true,
     bound: usize::MAX,
+    expiry: None,
+    single_dots_max: usize::MAX,
 };
 
 #[derive(Debug, PartialEq, Eq)]
@@ -77,7 +103,7 @@ enum Flaw {
     Problem(&'static str),
 }
 
-/// A series of dots: its actor epoch, and the counter of its last dot.
+/// A series of dots: its actor epoch, and the number of its dots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Line {
     epoch: u64,
@@ -112,6 +138,9 @@ struct Cluster {
     clients: Vec<Client>,
     /// The dot of each write, and the set of writes that its client had seen.
     writes: Vec<(Dot, Writes)>,
+    expired: Writes,
+    /// The dots of the tombstones that have replaced expired values.
+    tombstones: Vec<Dot>,
     losses: u8,
     crashes: u8,
     /// How many replicas and clients have taken part. Those that have not are all equal, so only the next one
@@ -132,31 +161,63 @@ fn versions(record: &Record) -> &[Sibling] {
 }
 
 /// Makes a new version, as `src/replica/mint.rs` does with stored records.
-fn mint(setup: Setup, node: usize, replica: &mut Replica, past: Context, payload: Payload) -> Dot {
-    let known = replica.record.context();
-    let actor = |epoch: u64| Actor {
-        node: NodeId(node as u64),
-        incarnation: Incarnation(replica.incarnation),
-        epoch: ActorEpoch(epoch),
-    };
-    let top = |epoch: u64| known.top(&actor(epoch)).max(past.top(&actor(epoch)));
+fn mint(
+    setup: Setup,
+    node: usize,
+    replica: &mut Replica,
+    past: Context,
+    payload: Payload,
+    expires: bool,
+) -> Dot {
+    let mut known = replica.record.context();
+    known.join(&past);
+    let node = NodeId(node as u64);
+    let incarnation = Incarnation(replica.incarnation);
+    let actor = |epoch: u64| Actor { node, incarnation, epoch: ActorEpoch(epoch) };
     let own = if setup.marks {
-        replica.line.filter(|line| top(line.epoch) <= line.counter)
+        replica.line
     } else {
         // Without the rule, the node continues any series in the record that has its name.
-        let found = (1..=replica.epochs).rev().find(|epoch| known.top(&actor(*epoch)) > 0);
-        found.map(|epoch| Line { epoch, counter: top(epoch) })
+        let in_record = replica.record.context();
+        let found = (1..=replica.epochs).rev().find(|epoch| in_record.top(&actor(*epoch)) > 0);
+        found.map(|epoch| Line { epoch, counter: known.top(&actor(epoch)) })
     };
-    let line = match own {
-        Some(line) => Line { counter: line.counter + 1, ..line },
-        None => Line { epoch: replica.epochs + 1, counter: 1 },
-    };
-    let dot = Dot { actor: actor(line.epoch), counter: line.counter };
+    let continued = own.and_then(|Line { epoch, counter }| {
+        let mark = stored::Line { incarnation, epoch: ActorEpoch(epoch), counter };
+        let replaced = folding::replaced(&replica.record);
+        let dot = lines::next_dot(node, mark, &known, &replaced, setup.single_dots_max)?;
+        Some((Line { epoch, counter: counter + 1 }, dot))
+    });
+    let epoch = replica.epochs + 1;
+    let (line, dot) =
+        continued.unwrap_or((Line { epoch, counter: 1 }, Dot { actor: actor(epoch), counter: 1 }));
     replica.epochs = replica.epochs.max(line.epoch);
     replica.line = Some(line);
-    let sibling = Sibling { dot, past, request: None, stamp: Stamp(0), payload, expires_at: None };
+    let expires_at = expires.then_some(NOW);
+    let sibling = Sibling { dot, past, request: None, stamp: Stamp(0), payload, expires_at };
     Rc::make_mut(&mut replica.record).replace(sibling).expect("one policy");
     dot
+}
+
+/// Replaces the dead versions beside the one that was just `written`. Returns the dot of a new tombstone.
+fn fold(setup: Setup, node: usize, replica: &mut Replica, written: Dot) -> Option<Dot> {
+    let heir = setup.expiry?;
+    let mut past = folding::past_of_dead(&replica.record, written, NOW)?;
+    match heir {
+        Heir::Tombstone => {}
+        Heir::WithoutPasts => {
+            let dead = versions(&replica.record).iter().filter(|sibling| past.covers(&sibling.dot));
+            let mut names = Context::new();
+            dead.for_each(|sibling| sibling.add_to(&mut names));
+            past = names;
+        }
+        Heir::Value => {
+            let value = versions(&replica.record).iter().find(|sibling| sibling.dot == written)?.clone();
+            Rc::make_mut(&mut replica.record).replace(Sibling { past, ..value }).expect("one policy");
+            return None;
+        }
+    }
+    Some(mint(setup, node, replica, past, Payload::Tombstone, false))
 }
 
 impl Cluster {
@@ -167,6 +228,8 @@ impl Cluster {
             replicas: vec![replica; setup.replicas],
             clients: vec![Client::default(); setup.clients],
             writes: Vec::new(),
+            expired: 0,
+            tombstones: Vec::new(),
             losses: 0,
             crashes: 0,
             used: (0, 0),
@@ -177,13 +240,15 @@ impl Cluster {
         self.used = (self.used.0.max(replica + 1), self.used.1.max(client + 1));
     }
 
-    fn put(&self, client: usize, at: usize, also: Option<usize>, blind: bool) -> Cluster {
+    fn put(&self, client: usize, at: usize, also: Option<usize>, blind: bool, expires: bool) -> Cluster {
         let mut world = self.clone();
         world.touch(at.max(also.unwrap_or(0)), client);
         let id = self.writes.len();
         let Client { context, seen } = if blind { Client::default() } else { self.clients[client].clone() };
         let payload = Payload::Value(Bytes::from(vec![u8::try_from(id).expect("few writes")]));
-        let dot = mint(self.setup, at, &mut world.replicas[at], (*context).clone(), payload);
+        let dot = mint(self.setup, at, &mut world.replicas[at], (*context).clone(), payload, expires);
+        world.tombstones.extend(fold(self.setup, at, &mut world.replicas[at], dot));
+        world.expired |= Writes::from(expires) << id;
         world.replicas[at].heard |= 1 << id;
         world.writes.push((dot, seen));
         if let Some(also) = also {
@@ -198,7 +263,7 @@ impl Cluster {
 
     /// A put that reaches the replica `to`, while its coordinator crashes and loses its own copy.
     fn put_and_crash(&self, client: usize, at: usize, to: usize) -> Cluster {
-        let mut world = self.put(client, at, Some(to), false);
+        let mut world = self.put(client, at, Some(to), false, false);
         world.crashes += 1;
         let replica = &mut world.replicas[at];
         *replica = self.replicas[at].clone();
@@ -280,6 +345,7 @@ impl Hash for Replica {
 impl Hash for Cluster {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.replicas, &self.clients, &self.writes, self.losses, self.crashes, self.used).hash(state);
+        (self.expired, &self.tombstones).hash(state);
     }
 }
 
@@ -306,8 +372,10 @@ impl World for Cluster {
                 }
                 let also: Vec<_> = if s.quorum { others.map(Some).collect() } else { vec![None] };
                 for also in also {
-                    all.extend(s.blind.then(|| self.put(client, at, also, true)));
-                    all.extend(s.remembered.then(|| self.put(client, at, also, false)));
+                    for expires in [false].into_iter().chain(s.expiry.map(|_| true)) {
+                        all.extend(s.blind.then(|| self.put(client, at, also, true, expires)));
+                        all.extend(s.remembered.then(|| self.put(client, at, also, false, expires)));
+                    }
                 }
             }
         }
@@ -329,15 +397,16 @@ impl World for Cluster {
 
     fn flaw(&self) -> Option<Flaw> {
         let mut dots: Vec<Dot> = self.writes.iter().map(|(dot, _)| *dot).collect();
+        dots.extend(&self.tombstones);
         dots.sort();
         dots.dedup();
-        if self.setup.judge_causes && dots.len() < self.writes.len() {
+        if self.setup.judge_causes && dots.len() < self.writes.len() + self.tombstones.len() {
             return Some(Flaw::DotTwice);
         }
         for replica in self.replicas.iter().filter(|r| r.heard != 0) {
             let expected = live(&self.writes, replica.heard);
             let got = held(&replica.record);
-            if expected & !got != 0 {
+            if expected & !self.expired & !got != 0 {
                 return Some(Flaw::Lost);
             }
             if got & !expected != 0 {
@@ -417,4 +486,23 @@ fn f14_writers_with_contexts_breed_no_siblings() {
 fn f14_canary_blind_writers_breed_siblings() {
     let quorum = Setup { replicas: 3, quorum: true, bound: 2, ..SOUND };
     assert_found(quorum, 5, Flaw::TooMany);
+}
+
+/// One single dot is enough to leave a lane, so that few writes use several lanes.
+const EXPIRY: Setup = Setup { clients: 1, expiry: Some(Heir::Tombstone), single_dots_max: 1, ..SOUND };
+
+#[test]
+fn folding_expired_values_loses_no_write_and_revives_none() {
+    assert_sound_deep(EXPIRY, 6, 10_000);
+    assert_sound_deep(Setup { losses: 1, crashes: 1, ..EXPIRY }, 5, 10_000);
+}
+
+#[test]
+fn canary_if_the_new_value_replaces_the_expired_ones_a_replaced_write_comes_back() {
+    assert_found(Setup { expiry: Some(Heir::Value), ..EXPIRY }, 6, Flaw::Revived);
+}
+
+#[test]
+fn canary_without_the_pasts_of_expired_values_a_replaced_write_comes_back() {
+    assert_found(Setup { expiry: Some(Heir::WithoutPasts), writes: 3, ..EXPIRY }, 5, Flaw::Revived);
 }
