@@ -14,7 +14,7 @@ use hashbrown::HashTable;
 use crate::types::ids::RequestId;
 
 /// These bits of an entry are the lowest bits of the pack's number. The others are the hash of the request id.
-pub const NUMBER_BITS: u64 = (1 << 24) - 1;
+pub const NUMBER_BITS: u64 = (1 << 28) - 1;
 /// The number of hash tables.
 const SHARDS: usize = 1_024;
 

@@ -29,7 +29,7 @@ use super::requests::{RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
 use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::RequestId;
-use crate::types::limits::{REQUEST_MEMORY, REQUESTS_REMEMBERED};
+use crate::types::limits::{REQUEST_MEMORY, REQUESTS_REMEMBERED_MAX};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
@@ -40,7 +40,7 @@ pub const PACK_ENTRIES: u8 = 64;
 const PACK_AT_ONCE: usize = 8;
 /// A pack that is not full after this time is closed nevertheless, because only closed packs are forgotten.
 const OPEN_FOR: Duration = Duration::from_secs(60);
-const _: () = assert!(4 * REQUESTS_REMEMBERED / (PACK_AT_ONCE as u64) < NUMBER_BITS);
+const _: () = assert!(4 * REQUESTS_REMEMBERED_MAX / (PACK_AT_ONCE as u64) < NUMBER_BITS);
 
 /// What an outcome says about its stamp (`src/quorum/inquiry.rs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

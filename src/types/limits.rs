@@ -229,10 +229,11 @@ pub const STAND_IN_AFTER: Duration = Duration::from_millis(150);
 pub const HINT_SILENT_AFTER: Duration = Duration::from_millis(200);
 /// How long nodes remember a write by its request id, so that a retry is applied only once.
 pub const REQUEST_MEMORY: Duration = Duration::from_secs(600);
-/// How many request ids a node remembers. When there are more, it refuses writes with a request id. Each
-/// request id takes 12 to 30 bytes of memory, and about 45 bytes in the storage engine. This is room for 48 000 writes a second,
-/// or half as many in the ten minutes after a restart.
+/// How many request ids a node with 2 GiB of memory remembers (`src/node/config/memory.rs`). Each takes 12 to 30 bytes of memory, and about
+/// 45 bytes in the storage engine. This is room for 48 000 writes a second, or half as many in the ten minutes after a restart.
 pub const REQUESTS_REMEMBERED: u64 = 30_000_000;
+/// The most request ids that any node remembers. With more, their index could not tell all packs apart.
+pub const REQUESTS_REMEMBERED_MAX: u64 = 500_000_000;
 /// How many request ids may have an open quick consent on a node, and how many a firm one. Each takes about 150 bytes.
 pub const OPEN_OFFERS: usize = 50_000;
 /// The most open firm consents for one request id. Only a coordinator that dies leaves one behind.
@@ -427,6 +428,10 @@ pub const FEED_CURSOR_BYTES: usize = 64 * NODES_MAX;
 pub const FEED_ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The journals of a node together. An entry takes about 50 bytes and its key.
 pub const JOURNAL_BYTES_DEFAULT: u64 = 1 << 30;
+/// Unless their size is configured, the journals may take this much of a large disk, in percent.
+pub const JOURNAL_PERCENT_DEFAULT: u64 = 2;
+/// The journals never take more of the disk than this, in percent.
+pub const JOURNAL_PERCENT_MAX: u64 = 10;
 /// The message of an import has room for the largest record.
 pub const IMPORT_BYTES: usize = RECORD_BYTES_MAX + (16 << 20);
 

@@ -34,7 +34,12 @@ fn exchange_parts(storage: Arc<dyn Storage>) -> ExchangeParts {
     let mode = CommitMode::Inline;
     let trees = OwnTrees::new(NodeId(1), clock.clone(), committer, Arc::default());
     let (_, serving) = watch::channel(crate::node::admission::Serving::Ready);
-    let limits = LimitsConfig { value_bytes: 1 << 20, requests_in_flight: 100, bytes_in_flight: 1 << 20 };
+    let limits = LimitsConfig {
+        value_bytes: 1 << 20,
+        requests_in_flight: 100,
+        bytes_in_flight: 1 << 20,
+        request_ids: 100,
+    };
     let admission = Arc::new(Admission::new(serving, clock.clone(), &limits));
     ExchangeParts { trees, links, admission, metrics, mode, rate: u64::MAX, message_age: AGE }
 }

@@ -1,21 +1,29 @@
-//! How much memory the storage cache takes if the configuration does not say it.
+//! How much memory the caches and the request ids take if the configuration does not say it.
 //!
 //! Linux limits the memory of containers and of systemd's services by control groups (cgroups). The limit of a group also holds for
 //! all groups below it, so the lowest one between the group of this process and the root counts.
 
 use std::path::{Component, Path, PathBuf};
 
-use crate::types::limits::{CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX, CACHE_PART, STAMP_CACHE_PART};
+use crate::types::limits::{
+    CACHE_BYTES_DEFAULT, CACHE_BYTES_MAX, CACHE_BYTES_SHARE_MAX, CACHE_PART, REQUESTS_REMEMBERED,
+    REQUESTS_REMEMBERED_MAX, STAMP_CACHE_BYTES_MAX, STAMP_CACHE_PART,
+};
 
 /// The files of a group that have limits, in bytes. The first two belong to cgroup v2: systemd's `MemoryMax=` and `MemoryHigh=`.
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 /// Where a container usually sees its own group, in v2 and in v1. These are read even if `/proc` says nothing.
 const CONTAINER_GROUPS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"];
 
-/// On a large machine the cache takes this part of the memory, up to this many bytes. The part is small, because a node can't see
+/// On a large machine the cache takes this part of the memory. The part is small, because a node can't see
 /// what else runs there: the caches of sixteen nodes together take half of the memory, with the engine `lsm`.
 const LARGE_CACHE_PART: u64 = 32;
-const LARGE_CACHE_BYTES_MAX: u64 = 4 << 30;
+/// On a large machine the stamp cache takes at most this part of the memory.
+const LARGE_STAMP_CACHE_PART: u64 = 64;
+/// A node remembers one request id for so many bytes of memory. So at their limit the ids take at most half of a small machine, and a
+/// quarter of a large one. Only the writes of the last ten minutes take any memory.
+const SMALL_BYTES_PER_REQUEST: u64 = 64;
+const LARGE_BYTES_PER_REQUEST: u64 = 128;
 
 /// The cache for each of `nodes` nodes that share the memory of the machine, or the cgroup's limit if that is less.
 pub fn share_for_cache(nodes: usize) -> u64 {
@@ -25,6 +33,11 @@ pub fn share_for_cache(nodes: usize) -> u64 {
 /// The size of the stamp cache beside a storage cache of `cache_bytes`.
 pub fn share_for_stamps(cache_bytes: u64) -> u64 {
     stamps_of(usable(), cache_bytes)
+}
+
+/// How many request ids each of `nodes` nodes on this machine may remember.
+pub fn share_for_requests(nodes: usize) -> u64 {
+    requests_of(usable() / nodes.max(1) as u64)
 }
 
 fn usable() -> u64 {
@@ -67,11 +80,18 @@ fn own_groups(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
 
 fn share_of(memory: u64) -> u64 {
     let small = (memory / CACHE_PART).clamp(CACHE_BYTES_DEFAULT, CACHE_BYTES_SHARE_MAX);
-    small.max((memory / LARGE_CACHE_PART).min(LARGE_CACHE_BYTES_MAX))
+    small.max((memory / LARGE_CACHE_PART).min(CACHE_BYTES_MAX))
 }
 
 fn stamps_of(memory: u64, cache_bytes: u64) -> u64 {
-    (2 * cache_bytes.min(CACHE_BYTES_SHARE_MAX)).min(memory / STAMP_CACHE_PART)
+    let small = (2 * CACHE_BYTES_SHARE_MAX).min(memory / STAMP_CACHE_PART);
+    let large = (memory / LARGE_STAMP_CACHE_PART).min(STAMP_CACHE_BYTES_MAX);
+    (2 * cache_bytes).min(small.max(large))
+}
+
+fn requests_of(memory: u64) -> u64 {
+    let small = (memory / SMALL_BYTES_PER_REQUEST).clamp(1, REQUESTS_REMEMBERED);
+    small.max((memory / LARGE_BYTES_PER_REQUEST).min(REQUESTS_REMEMBERED_MAX))
 }
 
 #[cfg(test)]
@@ -86,14 +106,21 @@ mod tests {
             (512, 64, 32),
             (1_024, 128, 64),
             (4_096, 128, 256),
-            (24_576, 768, 256),
-            (1 << 20, 4_096, 256),
+            (24_576, 768, 384),
+            (1 << 20, 32_768, 16_384),
         ] {
             assert_eq!(stamps_of(memory * mib, cache * mib), stamps * mib, "{memory} MiB");
             assert_eq!(share_of(memory * mib), cache * mib, "{memory} MiB");
         }
-        assert!((CACHE_BYTES_DEFAULT..=LARGE_CACHE_BYTES_MAX).contains(&share_for_cache(1)));
+        assert_eq!(stamps_of(1 << 40, mib), 2 * mib, "a small storage cache is configured");
         assert_eq!(share_for_cache(usize::MAX), CACHE_BYTES_DEFAULT);
+    }
+
+    #[test]
+    fn the_room_for_request_ids_grows_with_the_memory() {
+        let millions =
+            [256, 1_024, 2_048, 16_384, 1 << 20].map(|mib: u64| requests_of(mib << 20) / 1_000_000);
+        assert_eq!(millions, [4, 16, 30, 134, 500]);
     }
 
     const V2: &str = "30 20 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw\n";

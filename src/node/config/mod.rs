@@ -198,6 +198,12 @@ const KEYS: [Key; 59] = {
             |c| c.limits.bytes_in_flight.to_string(),
         ),
         key(
+            "limits",
+            "request_ids",
+            "maximum of remembered request ids; beyond it, writes with an id are refused",
+            |c| c.limits.request_ids.to_string(),
+        ),
+        key(
             "clock",
             "max_skew_ms",
             "maximum expected difference between the wall clocks of the nodes",
@@ -284,6 +290,12 @@ const KEYS: [Key; 59] = {
             "journal_bytes",
             "disk space for the journals of changes, which watchers and backups read",
             |c| c.storage.journal_bytes.to_string(),
+        ),
+        key(
+            "storage",
+            "journal_percent",
+            "the journals may take this percentage of the disk, if that is more than journal_bytes; the default is 0 if journal_bytes is set",
+            |c| c.storage.journal_percent.to_string(),
         ),
         key(
             "storage",

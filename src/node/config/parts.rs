@@ -204,6 +204,8 @@ pub struct LimitsConfig {
     pub requests_in_flight: usize,
     /// The bytes of values that these requests hold.
     pub bytes_in_flight: usize,
+    /// The number of request ids that the node remembers. When it has so many, it refuses new writes with an id.
+    pub request_ids: u64,
 }
 
 /// How much the clocks of the nodes may differ.
@@ -291,11 +293,21 @@ pub struct StorageConfig {
     pub cache_bytes: u64,
     /// The most memory for the stamps of `lww` records that were written lately, in bytes.
     pub stamp_cache_bytes: u64,
-    /// The most that the journals of all feeds take together, in bytes. A tenth of the disk is a limit too.
+    /// What the journals of all feeds may take together, in bytes.
     pub journal_bytes: u64,
+    /// The same in percent of the disk. The greater one counts.
+    pub journal_percent: u64,
     /// The space of deleted data is freed only when the files of the engine have this many bytes, or when the disk is
     /// full. 0 means only on a full disk.
     pub compact_bytes: u64,
+}
+
+impl StorageConfig {
+    /// The most that the journals take together, in bytes, on a disk of this size if that is known.
+    pub fn journal_budget(&self, disk_bytes: Option<u64>) -> u64 {
+        let Some(percent) = disk_bytes.map(|bytes| bytes / 100) else { return self.journal_bytes };
+        self.journal_bytes.max(percent * self.journal_percent).min(percent * limits::JOURNAL_PERCENT_MAX)
+    }
 }
 
 /// The async runtime.

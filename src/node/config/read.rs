@@ -45,6 +45,9 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
             .unwrap_or(limits::REQUESTS_IN_FLIGHT),
         bytes_in_flight: size(values, "limits.bytes_in_flight", 1, limits::LINK_BYTES, "bytes")
             .unwrap_or(limits::BYTES_IN_FLIGHT),
+        request_ids: values
+            .number("limits.request_ids", 1..=limits::REQUESTS_REMEMBERED_MAX, "")
+            .unwrap_or_else(|| memory::share_for_requests(1)),
     };
     let skew_max = millis(limits::CLOCK_SKEW_MAX);
     let skew = millis(limits::CLOCK_SKEW_DEFAULT);
@@ -88,15 +91,17 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
     let cache = limits::CACHE_BYTES_MIN..=limits::CACHE_BYTES_MAX;
     let cache_bytes =
         values.number("storage.cache_bytes", cache, "bytes").unwrap_or_else(|| memory::share_for_cache(1));
+    let journal_bytes = values.number("storage.journal_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes");
     let storage = StorageConfig {
         engine: values.parsed("storage.engine", EngineKind::from_str).unwrap_or_default(),
         cache_bytes,
         stamp_cache_bytes: values
             .number("storage.stamp_cache_bytes", 0..=limits::STAMP_CACHE_BYTES_MAX, "bytes")
             .unwrap_or_else(|| memory::share_for_stamps(cache_bytes)),
-        journal_bytes: values
-            .number("storage.journal_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
-            .unwrap_or(limits::JOURNAL_BYTES_DEFAULT),
+        journal_bytes: journal_bytes.unwrap_or(limits::JOURNAL_BYTES_DEFAULT),
+        journal_percent: values
+            .number("storage.journal_percent", 0..=limits::JOURNAL_PERCENT_MAX, "")
+            .unwrap_or(if journal_bytes.is_some() { 0 } else { limits::JOURNAL_PERCENT_DEFAULT }),
         compact_bytes: values
             .number("storage.compact_bytes", 0..=limits::CACHE_BYTES_MAX, "bytes")
             .unwrap_or(limits::COMPACT_BYTES_DEFAULT),

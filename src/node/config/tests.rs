@@ -74,6 +74,17 @@ fn a_variable_that_only_begins_like_the_section_http_is_ignored() {
 }
 
 #[test]
+fn the_journals_grow_with_the_disk_unless_their_size_is_set() {
+    let budgets = |variables: &[(&str, &str)]| {
+        let storage = check(GOOD, variables).expect("good").storage;
+        [None, Some(1 << 20), Some(100 << 30)].map(|disk| storage.journal_budget(disk) >> 30)
+    };
+    assert_eq!(budgets(&[]), [1, 0, 2]);
+    assert_eq!(budgets(&[("QUORAL_STORAGE_JOURNAL_BYTES", "1073741824")]), [1, 0, 1]);
+    assert_eq!(budgets(&[("QUORAL_STORAGE_JOURNAL_PERCENT", "7")]), [1, 0, 7]);
+}
+
+#[test]
 fn an_absolute_data_dir_stays() {
     let config = check(&with("\"data\"", "\"/var/q\""), &[]).expect("good");
     assert_eq!(config.node.data_dir, Path::new("/var/q"));

@@ -123,6 +123,7 @@ impl Core {
             consensus: self.consensus.clone(),
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,
+            request_ids_max: config.limits.request_ids,
             message_age: self.message_age,
         });
         let clock = self.clock();

@@ -375,7 +375,7 @@ impl Node {
         node.tasks.spawn("transactions", abandoned.run());
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
         node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
-        let trim = trim_journals(core.committer.clone(), config.storage.journal_bytes, core.metrics.clone());
+        let trim = trim_journals(core.committer.clone(), config.storage.clone(), core.metrics.clone());
         node.tasks.spawn("journals", trim);
         node.tasks.spawn("repairs", repairs.run());
         node.tasks.spawn("reaper", reaper.run());

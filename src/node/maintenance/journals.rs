@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::config::StorageConfig;
 use crate::node::store::Committer;
 use crate::replica::journal::{self, Head, Heads};
 use crate::telemetry::metrics::Metrics;
@@ -10,14 +11,13 @@ use crate::types::error::Cause;
 use crate::types::ids::MapVersion;
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// The journals take at most this part of the disk.
-const DISK_PART: u64 = 10;
 
-/// Runs for as long as the node does. `budget` is for all journals together, in bytes.
-pub async fn trim_journals(committer: Committer, budget: u64, metrics: Arc<Metrics>) {
+/// Runs for as long as the node does.
+pub async fn trim_journals(committer: Committer, config: StorageConfig, metrics: Arc<Metrics>) {
     let mut tails = Heads::new();
     while !committer.has_failed() {
         tokio::time::sleep(PAUSE).await;
+        let budget = config.journal_budget(committer.storage().disk_space().map(|disk| disk.size));
         match pass(&committer, budget, &mut tails).await {
             Ok(bytes) => drop(metrics.journal_bytes.set(bytes)),
             Err(cause) => tracing::warn!(?cause, "the journals can't be trimmed now"),
@@ -37,8 +37,7 @@ async fn pass(committer: &Committer, budget: u64, tails: &mut Heads) -> Result<u
         }
     }
     let size = |tails: &Heads, feed: &MapVersion| heads[feed].offset.saturating_sub(tails[feed].offset);
-    let disk = committer.storage().disk_space().map_or(u64::MAX, |disk| disk.size / DISK_PART);
-    let share = journal::fair_share(heads.keys().map(|feed| size(tails, feed)).collect(), budget.min(disk));
+    let share = journal::fair_share(heads.keys().map(|feed| size(tails, feed)).collect(), budget);
     for (feed, head) in &heads {
         if size(tails, feed) > share {
             trim(committer, *feed, tails, *head, Some(share)).await?;

@@ -145,6 +145,8 @@ pub struct Coordinator {
     /// The greatest age of a record that may still be stored. An older one might bring back a key that was
     /// deleted and purged.
     pub message_age: Duration,
+    /// How many request ids this node may remember.
+    pub request_ids_max: u64,
 }
 
 impl Coordinator {

@@ -24,7 +24,7 @@ use crate::quorum::lease::Lease;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
-use crate::types::limits::{RECALL_VALID, REQUESTS_REMEMBERED, RETRY_DELAY, STAND_IN_AFTER};
+use crate::types::limits::{RECALL_VALID, RETRY_DELAY, STAND_IN_AFTER};
 use crate::types::time::Mono;
 use crate::version::codec::ClientContext;
 use crate::version::hlc::Stamp;
@@ -124,7 +124,7 @@ impl Coordinator {
     /// Refuses a new write if this node already remembers too many request ids, or if the client's context
     /// says that the write was carried out.
     pub(super) fn check_new(&self, id: RequestId, seen: &ClientContext) -> Result<(), Failure> {
-        if self.metrics.requests_remembered.get() >= REQUESTS_REMEMBERED {
+        if self.metrics.requests_remembered.get() >= self.request_ids_max {
             return Err(Failure::early(Cause::Overloaded(RETRY_DELAY)));
         }
         if seen.dots.has_request(id) {

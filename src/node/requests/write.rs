@@ -20,7 +20,6 @@ use crate::replica::requests::WriteOutcome;
 use crate::ring::route::Route;
 use crate::types::error::Failure;
 use crate::types::ids::RequestId;
-use crate::types::limits::REQUESTS_REMEMBERED;
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 
@@ -171,7 +170,7 @@ impl Coordinator {
     fn name_write(&self, request: &mut WriteRequest, deadline: Mono) {
         let idempotency = &mut request.idempotency;
         if idempotency.request_id.is_none()
-            && self.metrics.requests_remembered.get() < REQUESTS_REMEMBERED / 2
+            && self.metrics.requests_remembered.get() < self.request_ids_max / 2
         {
             idempotency.request_id = Some(self.turns.new_id());
             idempotency.id_span = Some(self.left(deadline));

@@ -78,6 +78,7 @@ impl Site {
         let shares = [
             ("runtime", "threads", RuntimeConfig::threads_among(nodes).to_string()),
             ("storage", "cache_bytes", memory::share_for_cache(nodes).to_string()),
+            ("limits", "request_ids", memory::share_for_requests(nodes).to_string()),
         ];
         let mut variables = Vec::new();
         for (section, key, share) in shares {

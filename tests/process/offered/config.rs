@@ -10,7 +10,8 @@ use super::json::{add_paths, answers};
 use super::{Facts, assert_still_offered};
 
 /// The defaults of these keys follow from the machine's memory and cores.
-const BY_MACHINE: [&str; 3] = ["runtime.threads", "storage.cache_bytes", "storage.stamp_cache_bytes"];
+const BY_MACHINE: [&str; 4] =
+    ["limits.request_ids", "runtime.threads", "storage.cache_bytes", "storage.stamp_cache_bytes"];
 
 /// The least that a first node and a joining node need. If another key becomes required, these are refused.
 const FILES: [&str; 2] = [

@@ -145,12 +145,14 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             value_bytes: limits::VALUE_BYTES_DEFAULT,
             requests_in_flight: setup.requests_limit,
             bytes_in_flight: setup.bytes_limit,
+            request_ids: limits::REQUESTS_REMEMBERED,
         },
         clock: ClockConfig { max_skew_ms: SKEW_MS },
         hints: setup.upkeep.hints(),
         repair: setup.upkeep.repair(),
         storage: StorageConfig {
             journal_bytes: setup.journal_bytes.unwrap_or(1 << 30),
+            journal_percent: 0,
             engine: Default::default(),
             cache_bytes: limits::CACHE_BYTES_DEFAULT,
             // Some nodes read each record before they replace it, as all do when their cache is too small.
