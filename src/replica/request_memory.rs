@@ -162,6 +162,12 @@ impl RequestMemory {
         }
     }
 
+    /// For how long the oldest outcome has been kept without need.
+    pub fn overdue(&self, now: Mono) -> Duration {
+        let due = self.packs.as_ref().and_then(Packs::first_due).into_iter().chain(self.periods.first_due());
+        Duration::from_micros(due.min().map_or(0, |due| now.micros_since(due)))
+    }
+
     /// Finds about `most` outcomes that need not be remembered any longer. When the batch of the result is
     /// written, the result must be passed to [`RequestMemory::forgotten`].
     pub fn forget(&self, storage: &dyn Storage, now: Mono, most: usize) -> Result<ForgetStep, StorageError> {

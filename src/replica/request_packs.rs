@@ -183,6 +183,11 @@ impl Packs {
         }
     }
 
+    /// The time from which on the oldest closed pack may be forgotten.
+    pub fn first_due(&self) -> Option<Mono> {
+        self.closed.front().map(|pack| pack.closed_at + REQUEST_MEMORY)
+    }
+
     /// Adds deletes for old packs with about `most` outcomes to a batch, and closes the open pack if its time is over. When
     /// the batch is written, the result must be passed to [`Packs::forgotten`].
     pub fn forget(&self, storage: &dyn Storage, now: Mono, most: usize, batch: &mut Batch) -> OldPacks {

@@ -94,6 +94,11 @@ impl Periods {
         self.0.iter().find(|(_, period)| now > period.last + REQUEST_MEMORY).map(|(period, _)| *period)
     }
 
+    /// The time at which the first period is over.
+    pub fn first_due(&self) -> Option<Mono> {
+        self.0.values().map(|period| period.last + REQUEST_MEMORY).min()
+    }
+
     /// Notes that all entries of a period were deleted.
     pub fn remove(&mut self, period: u64) {
         self.0.remove(&period);

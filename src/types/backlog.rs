@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use super::limits::{BACKLOG_URGENT, SWEEP_REST, SWEEP_REST_MAX};
 
+/// A step grows to at most this many times its usual size, because the writes of clients wait behind it.
+const STEP_GROWTH_MAX: u64 = 16;
+
 /// For how long the oldest work of a job has been due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Backlog {
@@ -22,6 +25,12 @@ impl Backlog {
         Backlog { oldest: age, workable: age }
     }
 
+    /// How much work one step takes on, if it takes `usual` without a backlog. Each step waits for a sync or a round trip, and so do whole
+    /// groups of writes. So steps of a fixed size would fall behind, even without a rest.
+    pub fn step_size(self, usual: usize) -> usize {
+        usual * (1 + self.workable.as_secs()).min(STEP_GROWTH_MAX) as usize
+    }
+
     /// How long to rest after a step that `took` so long. The rest shrinks evenly, and is zero from [`BACKLOG_URGENT`] on.
     pub fn rest(self, took: Duration, is_busy: bool) -> Duration {
         let times = if is_busy { SWEEP_REST.1 } else { SWEEP_REST.0 };
@@ -33,6 +42,12 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_step_grows_with_the_backlog_up_to_a_limit() {
+        let sizes = [0, 3, u64::MAX].map(|seconds| Backlog::of(Duration::from_secs(seconds)).step_size(10));
+        assert_eq!(sizes, [10, 40, 160]);
+    }
 
     #[test]
     fn a_job_rests_less_the_further_it_is_behind() {

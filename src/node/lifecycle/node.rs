@@ -47,7 +47,7 @@ use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::expiry::Expiry;
-use crate::node::maintenance::journals::trim_journals;
+use crate::node::maintenance::journals::Trimmer;
 use crate::node::maintenance::lost::heal_lost_ranges;
 use crate::node::maintenance::request_ids::forget_requests;
 use crate::node::maintenance::transactions::Abandoned;
@@ -374,9 +374,18 @@ impl Node {
         let abandoned = Abandoned { consensus: consensus.clone(), admission: core.admission.clone() };
         node.tasks.spawn("transactions", abandoned.run());
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
-        node.tasks.spawn("request ids", forget_requests(core.committer.clone()));
-        let trim = trim_journals(core.committer.clone(), config.storage.clone(), core.metrics.clone());
-        node.tasks.spawn("journals", trim);
+        node.tasks.spawn(
+            "request ids",
+            forget_requests(core.committer.clone(), core.admission.clone(), core.clock()),
+        );
+        let trimmer = Trimmer {
+            committer: core.committer.clone(),
+            config: config.storage.clone(),
+            admission: core.admission.clone(),
+            clock: core.clock(),
+            metrics: core.metrics.clone(),
+        };
+        node.tasks.spawn("journals", trimmer.run());
         node.tasks.spawn("repairs", repairs.run());
         node.tasks.spawn("reaper", reaper.run());
         node.tasks.spawn("healer", scrubber.clone().heal());

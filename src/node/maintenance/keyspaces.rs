@@ -9,7 +9,7 @@
 //! the queue when the map arrived is either on the disk, where the pass finds it, or was refused.
 //!
 //! A keyspace is dropped as ranges of keys if the storage can do that. Otherwise its records are deleted in small batches. After each
-//! the job rests, and longer while clients are served.
+//! the job rests, and less the longer the sweep has lasted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +25,11 @@ use crate::ring::layout::ClusterMap;
 use crate::storage::{Write, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
+use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::limits::SWEEP_REST_MAX;
+use crate::types::time::Mono;
 
 /// How many ranges the storage drops in one change of its manifest.
 const TREES_AT_ONCE: usize = 1_024;
@@ -65,6 +67,7 @@ impl Sweeper {
                     }
                     Err(cause) => {
                         tracing::warn!(?cause, "the records of dropped keyspaces can't be deleted now");
+                        self.metrics.workers.backlog(Work::DroppedKeyspaces, Backlog::default());
                         self.metrics.workers.failed(Work::DroppedKeyspaces);
                         tokio::time::sleep(SWEEP_REST_MAX).await;
                         continue;
@@ -83,9 +86,10 @@ impl Sweeper {
 
     /// Repeats passes until one finds nothing. Returns the number of deleted records.
     async fn sweep_all(&self) -> Result<u64, Cause> {
+        let due_since = self.clock.mono();
         let mut all = 0;
         loop {
-            let records = self.pass(all).await?;
+            let records = self.pass(all, due_since).await?;
             all += records;
             if records == 0 {
                 return Ok(all);
@@ -131,7 +135,7 @@ impl Sweeper {
     }
 
     /// Makes one pass. Earlier ones have deleted `before` records.
-    async fn pass(&self, before: u64) -> Result<u64, Cause> {
+    async fn pass(&self, before: u64, due_since: Mono) -> Result<u64, Cause> {
         // When this returns, every write that was handed over under an older map is written or refused.
         self.committer.wait_for_earlier_jobs().await?;
         let mut may_drop = self.committer.drop_trees(&[], self.mode).await?;
@@ -168,7 +172,9 @@ impl Sweeper {
                 }
             }
             let took = Duration::from_micros(self.clock.mono().micros_since(began));
-            tokio::time::sleep(sweep::rest(took, self.admission.is_busy())).await;
+            let backlog = Backlog::of(Duration::from_micros(began.micros_since(due_since)));
+            self.metrics.workers.backlog(Work::DroppedKeyspaces, backlog);
+            tokio::time::sleep(backlog.rest(took, self.admission.is_busy())).await;
         }
         Ok(records)
     }

@@ -6,6 +6,7 @@
 //! - [`scrub`] reads all records to find damaged ones, and heals them from the other replicas.
 //! - [`lost`] heals the ranges of records that were lost with a damaged file.
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
+//! - [`journals`] trims the journals of feeds.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //! - [`expiry`] deletes the items of DynamoDB tables whose TTL has ended.
 //! - [`transactions`] finishes the transactions of dead nodes.

@@ -1,29 +1,34 @@
 //! Forgets the outcomes of requests whose time is over (see `src/replica/requests.rs`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::admission::Admission;
+use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::types::limits::COMMIT_GROUP;
 
-/// The most entries that are deleted at once. It is more than a group of writes can add meanwhile.
+/// How many entries are deleted at once while there is no backlog.
 const FORGET_AT_ONCE: usize = 2 * COMMIT_GROUP;
-/// How often the job looks for old entries.
+/// How often the job looks for old entries. It also lets them gather for this long, so that a sync is worth its cost.
 const FORGET_EVERY: Duration = Duration::from_secs(1);
 
 /// Forgets old request ids, for as long as the node runs.
-pub async fn forget_requests(committer: Committer) {
-    let mut ticks = tokio::time::interval(FORGET_EVERY);
+pub async fn forget_requests(committer: Committer, admission: Arc<Admission>, clock: Arc<dyn Clock>) {
     loop {
-        ticks.tick().await;
-        loop {
-            match committer.forget_requests(FORGET_AT_ONCE).await {
-                Ok(true) => {}
-                Ok(false) => break,
-                Err(cause) => {
-                    tracing::debug!(?cause, "old request ids can't be forgotten now");
-                    break;
-                }
+        let began = clock.mono();
+        let step = committer.forget_requests(committer.requests_backlog().step_size(FORGET_AT_ONCE)).await;
+        let took = Duration::from_micros(clock.mono().micros_since(began));
+        let backlog = committer.requests_backlog();
+        let gathering = FORGET_EVERY.saturating_sub(backlog.workable);
+        let rest = match step {
+            Ok(true) => gathering.max(backlog.rest(took, admission.is_busy())),
+            Ok(false) => FORGET_EVERY,
+            Err(cause) => {
+                tracing::debug!(?cause, "old request ids can't be forgotten now");
+                FORGET_EVERY
             }
-        }
+        };
+        tokio::time::sleep(rest).await;
     }
 }

@@ -18,6 +18,7 @@ use crate::ring::ledger::{LEDGER, UNFINISHED};
 use crate::ring::route::Route;
 use crate::storage::span::successor;
 use crate::telemetry::workers::{Work, WorkState};
+use crate::types::backlog::Backlog;
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::{HOLD_PATIENCE, SWEEP_RECORDS, TIMEOUT_DEFAULT};
 use crate::types::time::Mono;
@@ -31,6 +32,7 @@ const ALL_REPLICAS_AFTER: Duration = Duration::from_secs(10);
 const PASS_ENTRIES: usize = 1 << 16;
 /// Each try writes all keys that can be reached. So the pause between tries grows with the age, up to this.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How many transactions are finished at once while there is no backlog.
 const FINISHED_AT_ONCE: usize = 32;
 
 /// The job, with what it uses of the node.
@@ -43,7 +45,8 @@ pub struct Abandoned {
 struct Unfinished {
     token: Token,
     first_seen: Mono,
-    next_try: Mono,
+    /// `None` until it has been tried once.
+    next_try: Option<Mono>,
 }
 
 /// The unfinished transactions, keyed by their entries in the ledger's index. A new attempt has a new entry, so its age starts at 0.
@@ -55,18 +58,23 @@ impl Abandoned {
         let mut maps = self.consensus.maps.watch();
         let mut pace = LogPace::default();
         let mut seen = Seen::new();
+        let mut rest = LOOK_EVERY;
         while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(std::mem::replace(&mut rest, LOOK_EVERY)).await;
             self.consensus.acceptor.backups.expire();
-            if self.admission.check_serving().is_ok()
-                && let Err(failure) = self.pass(&mut seen).await
-            {
-                self.consensus.acceptor.metrics.workers.failed(Work::Transactions);
-                if pace.is_due(self.now()) {
-                    tracing::warn!(
-                        problem = failure.problem(),
-                        "an abandoned transaction can't be finished now"
-                    );
+            if self.admission.check_serving().is_err() {
+                continue;
+            }
+            match self.pass(&mut seen).await {
+                Ok(until_next) => rest = until_next,
+                Err(failure) => {
+                    self.consensus.acceptor.metrics.workers.failed(Work::Transactions);
+                    if pace.is_due(self.now()) {
+                        tracing::warn!(
+                            problem = failure.problem(),
+                            "an abandoned transaction can't be finished now"
+                        );
+                    }
                 }
             }
         }
@@ -76,7 +84,8 @@ impl Abandoned {
         self.consensus.acceptor.clock.mono()
     }
 
-    async fn pass(&self, seen: &mut Seen) -> Result<(), Failure> {
+    /// Returns how long to rest. Transactions are due all at once when their node dies, so a pass itself never rests.
+    async fn pass(&self, seen: &mut Seen) -> Result<Duration, Failure> {
         *seen = self.list(seen).await?;
         let now = self.now();
         let age = |one: &Unfinished| Duration::from_micros(now.micros_since(one.first_seen));
@@ -85,9 +94,18 @@ impl Abandoned {
         metrics.oldest_seconds.set(seen.values().map(age).max().unwrap_or_default().as_secs() as i64);
 
         let mut due = Vec::new();
-        for one in seen.values_mut().filter(|one| one.next_try <= now && self.is_due(one.token, age(one))) {
-            one.next_try = now + PAUSE_MAX.min(age(one) / 4);
-            due.push(*one);
+        let mut backlog = Backlog::default();
+        for one in seen.values_mut() {
+            let Some(overdue) = self.overdue(one.token, age(one)) else { continue };
+            backlog.oldest = backlog.oldest.max(overdue);
+            // A transaction that is still there after a try waits for other nodes.
+            if one.next_try.is_none() {
+                backlog.workable = backlog.workable.max(overdue);
+            }
+            if one.next_try.is_none_or(|at| at <= now) {
+                one.next_try = Some(now + PAUSE_MAX.min(age(one) / 4));
+                due.push(*one);
+            }
         }
         let workers = &self.consensus.acceptor.metrics.workers;
         if !due.is_empty() {
@@ -97,22 +115,40 @@ impl Abandoned {
         {
             workers.idle(Work::Transactions, Some(self.consensus.acceptor.clock.wall()));
         }
+        workers.backlog(Work::Transactions, backlog);
         let mut failure = None;
-        for some in due.chunks(FINISHED_AT_ONCE) {
-            let deadline = self.now() + TIMEOUT_DEFAULT;
+        let mut left = &due[..];
+        while !left.is_empty() {
+            let some;
+            (some, left) = left.split_at(left.len().min(backlog.step_size(FINISHED_AT_ONCE)));
+            let began = self.now();
+            let deadline = began + TIMEOUT_DEFAULT;
             let endings = join_all(
                 some.iter().map(|one| self.consensus.finish(one.token, Goal::All(age(one)), deadline)),
             );
             failure = endings.await.into_iter().find_map(Result::err).or(failure);
+            let took = Duration::from_micros(self.now().micros_since(began));
+            backlog.oldest += took;
+            backlog.workable =
+                if failure.is_none() && !left.is_empty() { backlog.workable + took } else { Duration::ZERO };
+            workers.backlog(Work::Transactions, backlog);
         }
-        failure.map_or(Ok(()), Err)
+        let took = Duration::from_micros(self.now().micros_since(now));
+        let has_more = seen.len() >= PASS_ENTRIES && !due.is_empty();
+        let rest = if has_more {
+            Backlog::of(backlog.oldest).rest(took, self.admission.is_busy())
+        } else {
+            LOOK_EVERY
+        };
+        failure.map_or(Ok(rest), Err)
     }
 
-    fn is_due(&self, token: Token, age: Duration) -> bool {
+    /// For how long it has been this node's turn to finish a transaction of this age. `None` if it is not yet.
+    fn overdue(&self, token: Token, age: Duration) -> Option<Duration> {
         let maps = &self.consensus.maps;
-        let Some(route) = Route::find(maps.current(), LEDGER, &token.0) else { return false };
+        let route = Route::find(maps.current(), LEDGER, &token.0)?;
         let first = route.homes.iter().find(|node| self.consensus.is_reachable(**node));
-        age >= if first == Some(&maps.me) { HOLD_PATIENCE } else { ALL_REPLICAS_AFTER }
+        age.checked_sub(if first == Some(&maps.me) { HOLD_PATIENCE } else { ALL_REPLICAS_AFTER })
     }
 
     async fn list(&self, before: &Seen) -> Result<Seen, Failure> {
@@ -145,8 +181,7 @@ impl Abandoned {
                 if let Some(key) = entries::key_of(index, entry)
                     && let Ok(token) = key.partition_key()[..].try_into()
                 {
-                    let new =
-                        Unfinished { token: Token(token), first_seen: self.now(), next_try: Mono::default() };
+                    let new = Unfinished { token: Token(token), first_seen: self.now(), next_try: None };
                     seen.insert(entry.to_vec(), before.get(&entry[..]).copied().unwrap_or(new));
                 }
             }

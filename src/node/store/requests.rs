@@ -20,6 +20,7 @@ use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage};
+use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
 
@@ -100,6 +101,12 @@ impl Committer {
         if level.brings().companions {
             upkeep.allow_companions(crate::replica::stored::head_of);
         }
+    }
+
+    /// How far [`Committer::forget_requests`] is behind.
+    pub fn requests_backlog(&self) -> Backlog {
+        let now = self.writer().clock.mono();
+        Backlog::of(self.writer().read_requests().overdue(now))
     }
 
     /// Deletes about `most` outcomes of requests that need not be remembered any longer. Returns false if there are none.
