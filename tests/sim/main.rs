@@ -30,6 +30,7 @@ mod founding;
 mod full_disks;
 mod hints;
 mod history;
+mod idle;
 mod index;
 mod keyspaces;
 mod layouts;

@@ -2,6 +2,9 @@
 //!
 //! The job sees a map only after the commit thread has stored it. So from the first step of a build on, each write has its entries,
 //! and none are written behind the sweep of a dropped index. The indexes take turns, so one that waits at damage stops no other.
+//!
+//! The stored progress of a complete index may get damaged, and then it must be built again. So the job rereads that of one index each
+//! second, however many there are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +17,17 @@ use crate::node::host::env::Clock;
 use crate::node::host::log_pace::LogPace;
 use crate::node::store::Committer;
 use crate::replica::index::{self, BuildStep, Progress};
-use crate::replica::sweep;
 use crate::ring::layout::ClusterMap;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::{Work, WorkState};
+use crate::types::backlog::Backlog;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::index::{Build, IndexId};
 use crate::types::limits::SWEEP_REST_MAX;
+
+/// How far each index of the map is built, as its last step has found it.
+type Builds = BTreeMap<IndexId, Build>;
 
 /// The job, with what it uses of the node.
 pub struct Indexer {
@@ -39,40 +45,43 @@ impl Indexer {
         let mut known = MapVersion(0);
         // The last key that the sweep has deleted. `None` if it has nothing to do under the known map.
         let mut swept = None;
+        let mut builds = Builds::new();
+        // The index whose progress is read in the next round, even if it is complete.
+        let mut reread = None;
+        let mut due_since = None;
         while !self.committer.has_failed() {
             let map = self.map.borrow_and_update().clone();
             if std::mem::replace(&mut known, map.version) != map.version && map.level.brings().indexes {
                 swept = Some(Vec::new());
+                let ids = map.modes.all_indexes().map(|(_, id, _)| id);
+                builds = ids.map(|id| (id, builds.remove(&id).unwrap_or_default())).collect();
+                self.publish(&builds, map.partitions.count());
             }
             let began = self.clock.mono();
-            let mut steps = Vec::new();
-            let mut builds = BTreeMap::new();
-            for (keyspace, id, _) in map.modes.all_indexes() {
-                let (partitions, step) = self.build(&map, keyspace, id).await;
-                let problem = step.clone().err().map(|cause| Failure::early(cause).problem());
-                builds.insert(id, Build { partitions, problem: problem.unwrap_or_default() });
-                steps.push(step);
-            }
-            self.publish(builds, map.partitions.count());
+            let mut steps = self.build_all(&map, &mut builds, reread).await;
+            reread = builds.keys().find(|id| Some(**id) > reread).or(builds.keys().next()).copied();
             steps.push(self.sweep(&map, &mut swept).await);
             if let Some(cause) = steps.iter().find_map(|step| step.as_ref().err())
                 && pace.is_due(self.clock.mono())
             {
                 tracing::warn!(?cause, "an index can't be built or deleted now");
             }
+            let workers = &self.metrics.workers;
+            let since = |time| Duration::from_micros(self.clock.mono().micros_since(time));
             if steps.contains(&Ok(true)) {
-                let took = Duration::from_micros(self.clock.mono().micros_since(began));
-                tokio::time::sleep(sweep::rest(took, self.admission.is_busy())).await;
+                let backlog = Backlog::of(since(*due_since.get_or_insert(began)));
+                workers.backlog(Work::Indexes, backlog);
+                tokio::time::sleep(backlog.rest(since(began), self.admission.is_busy())).await;
                 continue;
             }
-            let workers = &self.metrics.workers;
             if steps.iter().any(Result::is_err) {
+                let oldest = since(*due_since.get_or_insert(began));
+                workers.backlog(Work::Indexes, Backlog { oldest, workable: Duration::ZERO });
                 workers.failed(Work::Indexes);
-            } else if workers.status(Work::Indexes).state != WorkState::Idle {
+            } else if due_since.take().is_some() || workers.status(Work::Indexes).state != WorkState::Idle {
                 workers.idle(Work::Indexes, Some(self.clock.wall()));
             }
-            // The stored progress of a complete index may get damaged, so it is read again and again.
-            let must_look = swept.is_some() || !map.modes.indexes.is_empty();
+            let must_look = swept.is_some() || !builds.is_empty();
             tokio::select! {
                 biased;
                 changed = self.map.changed() => if changed.is_err() { return },
@@ -81,7 +90,33 @@ impl Indexer {
         }
     }
 
-    fn publish(&self, builds: BTreeMap<IndexId, Build>, partitions: u32) {
+    /// Makes one step for each index that is not known to be complete, and for `reread`. Returns whether each had work.
+    async fn build_all(
+        &self,
+        map: &ClusterMap,
+        builds: &mut Builds,
+        reread: Option<IndexId>,
+    ) -> Vec<Result<bool, Cause>> {
+        let mut steps = Vec::new();
+        let mut has_changed = false;
+        for (keyspace, id, _) in map.modes.all_indexes() {
+            let known = builds.entry(id).or_default();
+            if known.partitions < map.partitions.count() || !known.problem.is_empty() || Some(id) == reread {
+                let (partitions, step) = self.build(map, keyspace, id).await;
+                let problem = step.clone().err().map(|cause| Failure::early(cause).problem());
+                let build = Build { partitions, problem: problem.unwrap_or_default() };
+                has_changed |= *known != build;
+                *known = build;
+                steps.push(step);
+            }
+        }
+        if has_changed {
+            self.publish(builds, map.partitions.count());
+        }
+        steps
+    }
+
+    fn publish(&self, builds: &Builds, partitions: u32) {
         let unbuilt =
             Vec::from_iter(builds.values().map(|build| build.partitions).filter(|done| *done < partitions));
         if !unbuilt.is_empty() {
@@ -93,7 +128,7 @@ impl Indexer {
             );
         }
         self.metrics.indexes.unbuilt.set(unbuilt.len() as i64);
-        *self.metrics.indexes.builds.lock() = builds;
+        self.metrics.indexes.builds.lock().clone_from(builds);
     }
 
     /// Returns the partitions that were done before this step, and whether there was work.
