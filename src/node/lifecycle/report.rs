@@ -87,15 +87,21 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
     let mut maps = service.maps.watch();
     let mut was_in_doubt = false;
     let mut disk_history = DiskHistory::default();
+    let mut known: Option<Arc<ClusterMap>> = None;
+    let mut map_digest = [0; 16];
     loop {
         let map = maps.borrow_and_update().clone();
+        // Both take longer with each keyspace, so an idle node does not repeat them.
+        if known.replace(map.clone()).is_none_or(|known| !Arc::ptr_eq(&known, &map)) {
+            map_digest = map.digest();
+            metrics.keyspaces.set_names(map.keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
+        }
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         ask_full_disks(coordinator, &map);
         metrics.trends.set(trends(coordinator, &mut disk_history, disk_bytes));
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);
         metrics.members.set(map.layout.members.len() as u64);
-        metrics.keyspaces.set_names(map.keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
         service.standing.backups.show(&metrics);
         let lag = |of| site_lag(of, clock.wall());
         metrics.keyspaces.set_site_lags(service.standing.sites.all().into_iter().map(lag).collect());
@@ -116,7 +122,7 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         metrics.stamps_ahead_seconds.set(ahead_ms as f64 / 1e3);
         let published = service.gossip.publish(NodeReport {
             map_version: map.version,
-            map_digest: map.digest(),
+            map_digest,
             client_address: service.client_address.clone(),
             durability: service.durability.to_string(),
             disk_bytes,
