@@ -343,7 +343,6 @@ impl Forest {
     pub fn end_step(&mut self, now: Mono, step: RebuildStep) -> Result<(), StorageError> {
         let Some(mut rebuild) = self.rebuild.take() else { return Ok(()) };
         step.result?;
-        let (tree_id, number) = rebuild.at;
         if step.has_damage {
             self.with_damage.insert(rebuild.at);
         }
