@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 59] = {
+const KEYS: [Key; 61] = {
     const fn key(
         section: &'static str,
         name: &'static str,
