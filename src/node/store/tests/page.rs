@@ -5,9 +5,13 @@ use std::ops::Bound;
 
 use super::*;
 use crate::node::store::job::{IncomingPage, Origin, PagePosition};
+use crate::node::store::lost::Stretch;
+use crate::quorum::omission::{DeadBy, Stride};
 use crate::rebalance::position::{self, Position};
+use crate::replica::scan::{self, PageRequest};
 use crate::ring::release::ReleaseLevel;
 use crate::storage::lsm::BLOB_BYTES_MIN;
+use crate::storage::span::Span;
 use crate::types::time::{Mono, WallMs};
 
 const TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
@@ -284,4 +288,39 @@ fn a_table_has_the_checksums_that_the_level_of_the_directory_allows() {
         assert_eq!(storage.get(&storage_key("new")).expect("readable").map(|value| value[1]), Some(format));
         assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
     }
+}
+
+/// None of these changes passes [`Writer::write`].
+#[tokio::test]
+async fn a_table_a_loss_and_a_drop_end_what_is_known_of_dead_rows() {
+    let storage = Arc::new(MemoryStorage::default());
+    let maps = watch::Sender::new(Arc::new(map(3)));
+    let parts = samples::parts(storage.clone(), maps.subscribe());
+    let committer = Committer::start(parts, CommitMode::Inline, &Tasks::default()).expect("started");
+    let store = |records: &[_]| committer.store_page(page(records, Position::End, Mono(u64::MAX)), None);
+    let live_and_dead = || {
+        let TreeId { partition, keyspace } = TREE;
+        let (from, to) = (Bound::Unbounded, Bound::Unbounded);
+        let request = PageRequest { partition, keyspace, from, to, reverse: false, items: 10 };
+        let omit = committer.omit(Stride::default().omission(DeadBy::time(WallMs(9))));
+        let (page, omitted) = scan::page_omitting(&*storage, &request, omit).expect("readable");
+        (page.entries.len(), omitted.rows)
+    };
+    let mut names: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
+    names.sort_by_key(|name| storage_key(name));
+    let live = names.remove(50);
+    store(&Vec::from_iter(names.iter().map(|name| (&name[..], record(5, true))))).await.expect("stored");
+    assert_eq!(live_and_dead(), (0, 99));
+
+    store(&[(&live[..], record(5, false))]).await.expect("stored");
+    assert_eq!(live_and_dead(), (1, 99));
+
+    storage.lose(&Span::through(&storage_key(&names[20]), &storage_key(&names[20])), Vec::new());
+    let range = committer.lost().remove(0);
+    let stretch = Stretch { known: [range.id].into(), range, until: Mono(u64::MAX), condition: None };
+    committer.mend(stretch, BTreeMap::new(), CommitMode::Inline).await.expect("mended");
+    assert_eq!(live_and_dead(), (1, 98));
+
+    assert_eq!(committer.drop_trees(&[TREE], CommitMode::Inline).await, Ok(true));
+    assert_eq!(live_and_dead(), (0, 0));
 }
