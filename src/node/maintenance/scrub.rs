@@ -226,8 +226,7 @@ impl Scrubber {
             let Some(event) = event else { return };
             let now = driver.clock.mono();
             machine.checked_step(now, event, &mut effects);
-            // Fewer writes would not let a pass end sooner, so none of this counts as a reason to slow them.
-            workers.backlog(Work::Scrub, Backlog { oldest: machine.overdue(now), ..Backlog::default() });
+            workers.backlog(Work::Scrub, Backlog::of(machine.overdue(now)));
         }
     }
 
