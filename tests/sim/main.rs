@@ -42,6 +42,7 @@ mod nemesis;
 mod net;
 mod operator;
 mod owners;
+mod paces;
 mod procedures;
 mod regressions;
 mod repairs;
