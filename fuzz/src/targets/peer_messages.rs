@@ -8,6 +8,8 @@ use quoral::frontend::grpc::convert;
 use quoral::gossip::digest::NodeState;
 use quoral::gossip::packet::{self, Packet};
 use quoral::proto;
+use quoral::quorum::omission::Omission;
+use quoral::replica::dead_walk::SharedSpans;
 use quoral::replica::scan::{self, PageRequest};
 use quoral::replica::stored;
 use quoral::ring::decree::Acceptor;
@@ -122,7 +124,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::Fetch(fetch, _)) => again!(Fetch, fetch),
         Some(Asked::FindRequest(find, _)) => again!(FindRequest, find),
         Some(Asked::Page(request, _)) => {
-            page(&request.page);
+            page(&request.page, request.omission);
             again!(Page, request);
         }
         Some(Asked::Forward(forward, _)) => {
@@ -153,7 +155,7 @@ fn operation(operation: proto::Operation) {
 }
 
 /// Reads a page from three records. Any range may be asked for.
-fn page(request: &PageRequest) {
+fn page(request: &PageRequest, omission: Option<Omission>) {
     let storage = MemoryStorage::new();
     let (stamp, node, payload) = (Stamp(1), NodeId(1), Payload::Tombstone);
     let record = Record::Lww(LwwVersion { stamp, node, payload, expires_at: None, request: None });
@@ -162,8 +164,10 @@ fn page(request: &PageRequest) {
         let at = schema::record_key(request.partition, request.keyspace, &key);
         put(&storage, &at, stored::encode(&at, None, &codec::encode_record(&record)));
     }
-    let page = scan::page(&storage, request).expect("nothing is damaged");
-    assert_eq!(scan::digest(&storage, request), Ok(page.digest()));
+    let spans = SharedSpans::default();
+    let omit = omission.map(|omission| (omission, &spans));
+    let (page, omitted) = scan::page_omitting(&storage, request, omit).expect("nothing is damaged");
+    assert_eq!(scan::digest(&storage, request, omit), Ok(page.digest(omitted)));
     assert!(page.entries.len() <= request.items.clamp(1, limits::SCAN_PAGE_ITEMS));
     for (suffix, _) in &page.entries {
         assert!(schema::split_suffix(suffix).is_some());
