@@ -15,6 +15,7 @@ mod plot;
 mod report;
 mod run;
 mod schedule;
+mod sessions;
 mod way;
 mod workload;
 
@@ -36,7 +37,7 @@ use self::run::Measured;
 use self::way::Way;
 use self::workload::{Distribution, Records, Workload};
 use super::client::Client;
-use super::global::{Global, whole};
+use super::global::{Global, parse_ttl, whole};
 use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, note};
 use super::progress::thousands;
@@ -45,15 +46,24 @@ use super::signals::Signals;
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Level};
 
+/// The TTL of the workload `churn` without `--ttl`.
+const SESSION_TTL: Duration = Duration::from_secs(10);
+
 /// Generate load and measure latencies.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral bench --workload put --seconds 10
   quoral bench --workload a --rate 5000 --plot latency.svg
+  quoral bench --workload churn --ttl 1m --seconds 600
   quoral bench --workload get --ops 200000 -o json \\
     --endpoints 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
 
 The workloads a to f are those of the Yahoo! Cloud Serving Benchmark (YCSB).
+
+In the workload churn every key dies. Half of the sessions are deleted, and the
+others expire. Renewals and deletes take sessions that are younger than half of
+the TTL. The nodes purge a dead key only after repair.tombstone_grace_ms, so
+only a longer run shows the rate that they can sustain.
 
 Without --rate, the number of requests in flight is always --concurrency. With
 --rate, requests are sent on schedule, and the latency of each request counts
@@ -100,10 +110,13 @@ pub struct BenchArgs {
     #[arg(long, value_name = "BYTES")]
     #[arg(value_parser = whole::<u32>(0..=limits::VALUE_BYTES_MAX as u64))]
     value_bytes: Option<u32>,
-    /// Number of keys.
+    /// Number of keys; for churn, the most sessions that are in use at once.
     #[arg(long, default_value_t = 100_000, value_name = "COUNT")]
     #[arg(value_parser = whole::<u32>(1..=10_000_000))]
     keys: u32,
+    /// TTL of each put. [default: the keyspace's, for churn 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
     /// Don't write the keys before gets are measured.
     #[arg(long)]
     no_preload: bool,
@@ -263,6 +276,7 @@ impl BenchArgs {
             r: self.r,
             w: self.w,
             named: !self.unnamed,
+            ttl: self.ttl.or((self.workload == Workload::Churn).then_some(SESSION_TTL)),
             timeout: global.timeout(),
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::sessions::Sessions;
 use super::workload::{Distribution, Draw, Operation, Records, SCAN_ROWS_MAX, Workload};
 use crate::types::policy::Level;
 
@@ -51,6 +52,8 @@ pub struct Plan {
     pub w: Option<Level>,
     /// Whether each put has a request id.
     pub named: bool,
+    /// The TTL of each put; `None` for the default of the keyspace.
+    pub ttl: Option<Duration>,
     /// The longest time that a request may take.
     pub timeout: Duration,
 }
@@ -78,7 +81,8 @@ impl Plan {
             name => name,
         };
         let keys = self.is_written.len();
-        format!("{name}, {load}, {}-byte values, {keys} keys", self.value_bytes)
+        let ttl = self.ttl.map(|ttl| format!(", TTL {} s", ttl.as_secs_f64())).unwrap_or_default();
+        format!("{name}, {load}, {}-byte values, {keys} keys{ttl}", self.value_bytes)
     }
 
     /// Records have different values, because tables would compress equal ones to almost nothing.
@@ -92,14 +96,26 @@ impl Plan {
         self.inserts.lock()
     }
 
-    /// Draws the next request. An insert must be ended with [`Records::end`].
-    pub fn draw(&self, draw: &mut Draw) -> Task {
+    /// The sessions of one worker, if the workload has any.
+    pub fn sessions(&self) -> Option<Sessions> {
+        let most = self.is_written.len().div_ceil(self.concurrency);
+        (self.workload == Workload::Churn).then(|| Sessions::new(most, self.ttl.unwrap_or(Duration::MAX)))
+    }
+
+    /// Draws the next request of a worker that has run for the time `now`. An insert must be ended with [`Records::end`].
+    pub fn draw(&self, draw: &mut Draw, sessions: Option<&mut Sessions>, now: Duration) -> Task {
+        if let Some(sessions) = sessions {
+            let (operation, record) = sessions.draw(draw, now, || self.inserts().begin());
+            return Task { operation, record, rows: 0 };
+        }
         let operation = draw.operation();
         let record = match operation {
             Operation::Insert => self.inserts().begin(),
             // The first record of each partition key stands for all of them.
             Operation::Scan => draw.below(self.partition_keys()),
-            Operation::Put | Operation::Get | Operation::GetPut => draw.below(self.inserts().readable()),
+            Operation::Put | Operation::Get | Operation::GetPut | Operation::Renew | Operation::Delete => {
+                draw.below(self.inserts().readable())
+            }
         };
         let rows = if operation == Operation::Scan { draw.rows() } else { 0 };
         Task { operation, record, rows }

@@ -86,6 +86,8 @@ fn colour(operation: Operation) -> &'static str {
         Operation::Insert => "#15803d",
         Operation::Scan => "#7e22ce",
         Operation::GetPut => "#a16207",
+        Operation::Renew => "#0e7490",
+        Operation::Delete => "#be123c",
     }
 }
 

@@ -47,6 +47,7 @@ pub fn json(plan: &Plan, measured: &Measured) -> Value {
         "value_bytes": plan.value_bytes,
         "keys": plan.is_written.len(),
         "named": plan.named,
+        "ttl_ms": plan.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         "seconds": measured.took.as_secs_f64(),
         "ops": measured.done(),
         "ops_per_second": per_second(measured.done(), measured),

@@ -137,7 +137,7 @@ async fn try_key(plan: &Plan, ways: &[Way], first: usize, record: u64, chore: Ch
         let way = &ways[(first + tries as usize) % count];
         let done = match chore {
             Chore::WriteAll => way.put(plan, record).await,
-            Chore::DeleteWritten => way.delete(plan, record).await,
+            Chore::DeleteWritten => way.clean_up(plan, record).await,
         };
         match done {
             Ok(()) => return Some(true),
@@ -250,10 +250,12 @@ impl Phase {
         let plan = self.plan.clone();
         let seed = plan.seed.wrapping_mul(1_000_003).wrapping_add(worker as u64);
         let mut draw = Draw::new(plan.workload, plan.distribution, seed);
+        let mut sessions = plan.sessions();
+        let started = Instant::now();
         let mut at = worker % ways.len();
         while let Some(begin) = self.begin().await {
             let late = begin.elapsed();
-            let task = plan.draw(&mut draw);
+            let task = plan.draw(&mut draw, sessions.as_mut(), started.elapsed());
             let asked = Instant::now();
             let result = timeout(plan.timeout + GRACE, ways[at].carry_out(&plan, task)).await;
             let result = result.unwrap_or(Err(Code::DeadlineExceeded));

@@ -21,7 +21,10 @@ impl Way {
     /// Sends one request of the measurement. Returns whether a read has found something; for a write it is true.
     pub async fn carry_out(&self, plan: &Plan, task: Task) -> Result<bool, Code> {
         match task.operation {
-            Operation::Put | Operation::Insert => self.put(plan, task.record).await.map(|()| true),
+            Operation::Put | Operation::Insert | Operation::Renew => {
+                self.put(plan, task.record).await.map(|()| true)
+            }
+            Operation::Delete => self.delete(plan, task.record).await.map(|()| true),
             Operation::Get => self.get(plan, task.record).await,
             Operation::Scan => self.scan(plan, task).await,
             Operation::GetPut => {
@@ -39,6 +42,9 @@ impl Way {
         if let Some(w) = plan.w {
             put = put.w(client_level(w));
         }
+        if let Some(ttl) = plan.ttl {
+            put = put.ttl(ttl);
+        }
         if !plan.named {
             put = put.unnamed();
         }
@@ -49,9 +55,20 @@ impl Way {
         sent.map(drop).map_err(code)
     }
 
-    /// Deletes a record.
-    pub async fn delete(&self, plan: &Plan, record: u64) -> Result<(), Code> {
+    /// Deletes a record after the measurement, whose `w` and request ids don't apply to that.
+    pub async fn clean_up(&self, plan: &Plan, record: u64) -> Result<(), Code> {
         let delete = self.keyspace.delete(key(plan, record)).timeout(plan.timeout).unnamed();
+        delete.await.map(drop).map_err(code)
+    }
+
+    async fn delete(&self, plan: &Plan, record: u64) -> Result<(), Code> {
+        let mut delete = self.keyspace.delete(key(plan, record)).timeout(plan.timeout);
+        if let Some(w) = plan.w {
+            delete = delete.w(client_level(w));
+        }
+        if !plan.named {
+            delete = delete.unnamed();
+        }
         let sent = match &self.stream {
             Some(stream) => stream.delete(delete).await,
             None => delete.await,

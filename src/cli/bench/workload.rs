@@ -37,12 +37,23 @@ pub enum Operation {
     Scan,
     /// Reads a key, then writes it. This counts as one operation.
     GetPut,
+    /// Writes a session again, which begins its TTL anew.
+    Renew,
+    /// Deletes a session.
+    Delete,
 }
 
 impl Operation {
     /// All operations, in the order in which reports show them.
-    pub const ALL: [Operation; 5] =
-        [Operation::Put, Operation::Get, Operation::Insert, Operation::Scan, Operation::GetPut];
+    pub const ALL: [Operation; 7] = [
+        Operation::Put,
+        Operation::Get,
+        Operation::Insert,
+        Operation::Scan,
+        Operation::GetPut,
+        Operation::Renew,
+        Operation::Delete,
+    ];
 
     /// The name of the operation in reports.
     pub fn name(self) -> &'static str {
@@ -52,6 +63,8 @@ impl Operation {
             Operation::Insert => "insert",
             Operation::Scan => "scan",
             Operation::GetPut => "get+put",
+            Operation::Renew => "renew",
+            Operation::Delete => "delete",
         }
     }
 
@@ -69,6 +82,8 @@ pub enum Workload {
     Get,
     /// Half puts, half gets.
     Mixed,
+    /// Sessions with a TTL: 40% inserts, 40% renewals, 20% deletes.
+    Churn,
     // The letters are the workloads of YCSB.
     /// Half puts, half gets, of popular keys.
     #[value(alias = "ycsb-a")]
@@ -108,6 +123,7 @@ impl Workload {
             Workload::Put => &[(Operation::Put, 100)],
             Workload::Get | Workload::C => &[(Operation::Get, 100)],
             Workload::Mixed | Workload::A => &[(Operation::Put, 50), (Operation::Get, 50)],
+            Workload::Churn => &[(Operation::Insert, 40), (Operation::Renew, 40), (Operation::Delete, 20)],
             Workload::B => &[(Operation::Put, 5), (Operation::Get, 95)],
             Workload::D => &[(Operation::Insert, 5), (Operation::Get, 95)],
             Workload::E => &[(Operation::Insert, 5), (Operation::Scan, 95)],
@@ -117,12 +133,12 @@ impl Workload {
 
     /// Whether this is one of YCSB's workloads.
     pub fn is_ycsb(self) -> bool {
-        !matches!(self, Workload::Put | Workload::Get | Workload::Mixed)
+        !matches!(self, Workload::Put | Workload::Get | Workload::Mixed | Workload::Churn)
     }
 
     /// Whether any request reads.
     pub fn reads(self) -> bool {
-        self != Workload::Put
+        !matches!(self, Workload::Put | Workload::Churn)
     }
 
     /// Whether any request writes.

@@ -257,3 +257,30 @@ fn the_lock_is_held_until_the_steps_that_a_command_leaves_behind_have_shut_down(
     assert!(log.exists(), "a step that is no daemon was not left to end");
     shop.run(3, "get l");
 }
+
+#[test]
+fn bench_lets_each_session_of_churn_die() {
+    let shop = Shop::new();
+    for keyspace in ["default", "shop"] {
+        let run = |line: &str| {
+            let words: Vec<&str> = line.split(' ').chain(["--keyspace", keyspace]).collect();
+            let (output, _) = cli(&shop.0.all_clients(), &words);
+            assert!(output.status.success(), "{line}: {}", said(&output));
+            let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+            values.collect::<Result<Vec<Value>, _>>().expect("JSON")
+        };
+        let rows = || run("dump").into_iter().filter(|row| row["key"].is_string()).collect::<Vec<Value>>();
+        let bench = "bench --workload churn --ttl 1h --ops 60 --concurrency 4 --warmup 0 -o json";
+        run(bench);
+        assert!(rows().is_empty(), "the cleanup has left rows in {keyspace}");
+
+        let report = run(&format!("{bench} --keep")).remove(0);
+        assert_eq!((&report["ops"], &report["ttl_ms"]), (&json!(60), &json!(3_600_000)), "{report}");
+        let [inserts, renewals, deletes] = ["insert", "renew", "delete"]
+            .map(|name| report["latency_us"][name]["count"].as_u64().expect("a count"));
+        assert!(inserts > deletes && deletes > 0 && renewals > 0, "{report}");
+        let left = rows();
+        assert_eq!(left.len() as u64, inserts - deletes, "no request has taken a deleted session");
+        assert!(left.iter().all(|row| row["expires_at_ms"].is_u64()), "{left:?}");
+    }
+}

@@ -250,7 +250,7 @@ impl Observer {
 
     fn bench(&mut self) {
         // Together these workloads have each kind of operation.
-        for workload in ["mixed", "a", "e --rate 100000", "f"] {
+        for workload in ["mixed", "a", "e --rate 100000", "f", "churn"] {
             self.json(
                 "bench",
                 &format!("--workload {workload} --ops 200 --keys 4 --warmup 0 --value-bytes 1"),
