@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from .cluster import Cluster, Figures, output
 from .run import FIELDS, Run, compare, in_turns
+from .usage import Usage
 
 VERSION = "5.0.9"
 HEAP_GIB = 4
@@ -196,6 +197,10 @@ def gain(rates: Sequence[float]) -> float:
     return statistics.mean(rates[-3:]) / statistics.mean(rates[-6:-3]) - 1 if len(rates) >= 6 else float("inf")
 
 
+def compilers_share(used: Usage) -> float:
+    return sum(spent for (_, name), spent in used.threads.items() if "Compiler" in name) / used.seconds
+
+
 def warm_up(cassandra: Cassandra, seconds_max: int) -> str:
     """Sends the load of all rows at once until the rate is flat. Returns a sentence about how it has ended."""
     rates: list[float] = []
@@ -207,8 +212,7 @@ def warm_up(cassandra: Cassandra, seconds_max: int) -> str:
             for load in loads:
                 undo.callback(load.kill)
             rates.append(sum(json.loads(output(load))["per_second"] for load in loads))
-        used = cassandra.usage().since(before)
-        compiling = sum(spent for (_, name), spent in used.threads.items() if "Compiler" in name) / used.seconds
+        compiling = compilers_share(cassandra.usage().since(before))
         print(f"warm-up, {seconds:3} s {rates[-1]:6}/s  compilers {compiling:.1%} of the processor time", flush=True)
         if gain(rates) <= FLAT and compiling <= FLAT:
             return f"Cassandra's rate was flat after a warm-up of {seconds} s"

@@ -1,5 +1,7 @@
 //! The client of Cassandra. All statements are prepared and use `QUORUM`. The driver sends each one to a replica of its key.
 
+use std::time::Duration;
+
 use scylla::client::session::Session;
 use scylla::client::session_builder::SessionBuilder;
 use scylla::statement::Consistency;
@@ -20,6 +22,8 @@ pub struct Cassandra {
     session: Session,
     put: PreparedStatement,
     put_if_absent: PreparedStatement,
+    put_with_ttl: PreparedStatement,
+    delete: PreparedStatement,
     get: PreparedStatement,
     put_sorted: PreparedStatement,
     scan: PreparedStatement,
@@ -46,6 +50,8 @@ impl Cassandra {
             put: prepare("INSERT INTO bench.plain (key, value) VALUES (?, ?)").await?,
             put_if_absent: prepare("INSERT INTO bench.plain (key, value) VALUES (?, ?) IF NOT EXISTS")
                 .await?,
+            put_with_ttl: prepare("INSERT INTO bench.plain (key, value) VALUES (?, ?) USING TTL ?").await?,
+            delete: prepare("DELETE FROM bench.plain WHERE key = ?").await?,
             get: prepare("SELECT value FROM bench.plain WHERE key = ?").await?,
             put_sorted: prepare("INSERT INTO bench.sorted (key, sort, value) VALUES (?, ?, ?)").await?,
             scan: prepare("SELECT sort, value FROM bench.sorted WHERE key = ? LIMIT ?").await?,
@@ -55,6 +61,23 @@ impl Cassandra {
 
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
         self.session.execute_unpaged(&self.put, (key, value)).await?;
+        Ok(())
+    }
+
+    pub async fn put_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
+        self.session.execute_unpaged(&self.put_with_ttl, (key, value, i32::try_from(ttl.as_secs())?)).await?;
+        Ok(())
+    }
+
+    pub async fn delete(&self, key: &[u8]) -> Result<()> {
+        self.session.execute_unpaged(&self.delete, (key,)).await?;
+        Ok(())
+    }
+
+    /// Sets how long the table of puts keeps its tombstones.
+    pub async fn set_grace(&self, seconds: u32) -> Result<()> {
+        let statement = format!("ALTER TABLE bench.plain WITH gc_grace_seconds = {seconds}");
+        self.session.query_unpaged(statement, ()).await?;
         Ok(())
     }
 

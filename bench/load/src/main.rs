@@ -7,13 +7,22 @@
 mod cassandra;
 mod churn;
 mod clients;
+mod dynamodb;
 mod echo;
 mod etcd;
 mod import;
 mod keys;
+mod steady;
 mod transactions;
 mod values;
 mod ycsb;
+
+// The requests are drawn by the code of `quoral bench`, so that the two programs can't differ.
+#[path = "../../../src/cli/bench/sessions.rs"]
+mod sessions;
+#[allow(dead_code)]
+#[path = "../../../src/cli/bench/workload.rs"]
+mod workload;
 
 use std::error::Error;
 use std::fs;
@@ -28,7 +37,7 @@ use tokio::time::{Instant, Interval, interval_at, sleep_until};
 use self::clients::{Client, System};
 use self::keys::{BUSY_KEY, Keys, Pattern};
 use self::values::{document, email, value};
-use self::ycsb::workload::Workload;
+use self::workload::Workload;
 
 const BATCH_PUTS: usize = 50;
 
@@ -75,6 +84,8 @@ enum Command {
         #[arg(long, value_delimiter = ',')]
         pids: Vec<u32>,
     },
+    /// Create, renew and delete sessions without a pause, and print a line for each window of time.
+    Steady(steady::Steady),
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -191,6 +202,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             let start = Instant::now() + Duration::from_secs(warmup);
             measure(operation, &load, start, Duration::from_secs(seconds), &pids).await
         }
+        Command::Steady(steady) => steady.run().await,
     }
 }
 
@@ -237,9 +249,7 @@ async fn measure(
     let sum_before = if has_sum { Some(clients[0].add(BUSY_KEY, 0).await?) } else { None };
     for (worker, client) in clients.iter().cloned().enumerate() {
         let keys = Keys::new(load, worker);
-        let gap = load.rate.map(|rate| Duration::from_secs(1) / rate);
-        let schedule =
-            gap.map(|gap| interval_at(Instant::now() + gap * worker as u32, gap * load.in_flight as u32));
+        let schedule = load.rate.map(|rate| schedule(rate, worker, load.in_flight));
         workers.spawn(work(client, operation, keys, load.value_bytes, start..end, schedule));
     }
     let own = [std::process::id()];
@@ -285,6 +295,12 @@ async fn measure(
         (client_after - client_before) as f64 / count as f64,
     );
     Ok(())
+}
+
+/// When the requests of one worker are due, if all workers together send `rate` a second.
+fn schedule(rate: u32, worker: usize, workers: usize) -> Interval {
+    let gap = Duration::from_secs(1) / rate;
+    interval_at(Instant::now() + gap * worker as u32, gap * workers as u32)
 }
 
 /// Sends one request after the other until the end. Only answers that arrive in the `measured` time count, and later failures.

@@ -23,10 +23,15 @@ impl Account {
     }
 }
 
+/// A key, and the second key that its transactions write.
+pub fn two_keys(key: Bytes) -> [Bytes; 2] {
+    let second = Bytes::from([&b"second-"[..], &key[..]].concat());
+    [key, second]
+}
+
 /// Writes `key` and a second key, each with the condition of [`Client::put_if`].
 pub async fn put_two(client: &Client, key: Bytes, value_bytes: usize, exists: bool) -> Result<bool> {
-    let second = Bytes::from([&b"second-"[..], &key[..]].concat());
-    let puts = [key, second].map(|key| (key.clone(), value(&key, value_bytes)));
+    let puts = two_keys(key).map(|key| (key.clone(), value(&key, value_bytes)));
     if let Client::Etcd(channel) = client {
         let compare = puts.clone().map(|(key, value)| EtcdCompare::value(key, exists.then_some(value)));
         let success = puts.map(|(key, value)| EtcdRequestOp::put(key, value));

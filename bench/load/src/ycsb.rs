@@ -7,15 +7,10 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 
-use self::workload::{Distribution, Draw, Operation, SCAN_ROWS_MAX, Workload};
 use crate::clients::{Client, Result};
 use crate::keys::Keys;
 use crate::values::value;
-
-// The requests are drawn by the code of `quoral bench`, so that the two programs can't differ.
-#[allow(dead_code)]
-#[path = "../../../src/cli/bench/workload.rs"]
-pub mod workload;
+use crate::workload::{Distribution, Draw, Operation, SCAN_ROWS_MAX, Workload};
 
 const VALUE_BYTES: usize = 1_000;
 
@@ -45,7 +40,9 @@ pub async fn send(client: &mut Client, workload: Workload, keys: &mut Keys) -> R
                 Err(format!("a scan found {found} of {rows} rows").into())
             }
         }
-        Operation::GetPut => Err("this program lacks workload F".into()),
+        Operation::GetPut | Operation::Renew | Operation::Delete => {
+            Err("the workloads A, B and E lack this operation".into())
+        }
     }
 }
 
