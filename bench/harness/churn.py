@@ -29,7 +29,7 @@ FIELDS = {
     "records": "records",
     "purged/s": "purged_per_second",
     "backlog s": "backlog_seconds",
-    "waiting": "tombstones_waiting",
+    "slowed %": "write_pause_percent",
 }
 MESSAGE_AGE_MAX_MS = 600_000
 
@@ -79,7 +79,9 @@ def from_metrics(cluster: Cluster) -> Figures:
         "purged_so_far": sum(total(page, "quoral_repair_tombstones_purged_total") for page in pages),
         "tombstones_waiting": sum(total(page, "quoral_repair_tombstones_waiting") for page in pages),
     }
-    # Older releases lack this metric.
+    # Older releases lack the other metrics.
+    if "quoral_write_pause_ratio" in pages[0]:
+        figures["write_pause_percent"] = 100 * max(total(page, "quoral_write_pause_ratio") for page in pages)
     for work, seconds in re.findall(r'^quoral_backlog_seconds\{work="(.*?)".* (\S+)$', "\n".join(pages), re.MULTILINE):
         for field in ("backlog_seconds", f"backlog_seconds of {work}"):
             figures[field] = max(figures.get(field, 0), float(seconds))
@@ -152,7 +154,7 @@ def save(interface: str, settings: Settings, runs: Mapping[str, Samples]) -> Non
         table.writeheader()
         table.writerows(rows)
     title = f"{interface}: sessions with a TTL of {settings.ttl} s and a grace of {settings.grace} s"
-    # Each run has the same colour in all charts.
+    # The run with deaths comes first, and so gets the strongest colour.
     ordered = {name: runs[name] for name in (DEATHS, NO_DEATHS, HALF_RATE) if name in runs}
     (settings.output / f"{interface}.svg").write_text(curves.svg(title, FIELDS, ordered))
 
