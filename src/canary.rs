@@ -57,7 +57,7 @@ pub enum Canary {
     /// Each replica purges a tombstone when the grace (the time for which a tombstone must be stored) is
     /// over, without asking the other replicas (known failures F01, F02).
     PurgedUnasked,
-    /// A tombstone is purged as soon as all replicas have confirmed it. The node does not wait for late
+    /// A tombstone is purged as soon as all replicas have it. No probation waits for late
     /// messages, which could bring the key back.
     PurgedAtOnce,
     /// A purge deletes a record even if the record has changed since it was chosen for the purge (known

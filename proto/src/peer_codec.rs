@@ -88,6 +88,7 @@ const OPERATIONS: Envelope = Envelope {
         limit(&[18, 1], "ask_copies.trees", TREES, Elements),
         limit(&[30, 2], "hold_dead.records", DEAD_RECORDS, Elements),
         limit(&[31, 2], "purge_dead.records", DEAD_RECORDS, Elements),
+        limit(&[34, 2], "judge_dead.records", DEAD_RECORDS, Elements),
     ],
 };
 

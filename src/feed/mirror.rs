@@ -11,8 +11,8 @@
 //!     traffic, the mirror does not send a record back to the site that it came from.
 //! 16. A cursor or a mark counts only when the other site has stored everything before it. Scans bring tombstones too. Otherwise a
 //!     delete never arrives.
-//! 17. The wait before a purge begins when each listed site has a mark that is later, by more than the skew, than the first
-//!     confirmation of all home replicas (`src/tombstone/due.rs`). The tombstone's stamp does not count, because a tombstone can arrive
+//! 17. The wait before a purge begins when each listed site has a mark that is later, by more than the skew, than the start of a
+//!     replica's probation (`src/tombstone/probation.rs`). The tombstone's stamp does not count, because a tombstone can arrive
 //!     long after it. Otherwise the other site brings the value back.
 //! 18. Imports come only from listed sites. Like messages, they are refused when their records were read over `repair.message_age_ms`
 //!     ago ([`time_for_import`]). Otherwise a mirror that was paused revives a key.

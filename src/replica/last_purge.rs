@@ -1,7 +1,7 @@
 //! Remembers when this node last purged a dead record, and so which old hints it may still accept.
 //!
 //! An old hint is dangerous because its key may have been deleted since, and the tombstone purged. Then the hint
-//! would bring the deleted value back. But a tombstone is purged only after every home replica has confirmed
+//! would bring the deleted value back. But a tombstone is purged only after every home replica has agreed to
 //! it (`src/tombstone`). So a home replica that has purged nothing since the hint was written still has the
 //! tombstone, if there was one. It can accept the hint, however old it is.
 //!

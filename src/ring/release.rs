@@ -87,6 +87,8 @@ pub struct Brings {
     /// Whether a line of dots may have several lanes (`src/replica/lines.rs`). After a return to an older release, the node would take
     /// the contexts that name them for forged. The level of the data directory decides.
     pub lanes: bool,
+    /// Whether replicas have probations (`src/tombstone/probation.rs`), and round the times in their index of dead records.
+    pub probations: bool,
 }
 
 impl ReleaseLevel {
@@ -139,6 +141,7 @@ impl ReleaseLevel {
             leaf_ranges: level >= 14,
             tree_log: level >= 14,
             lanes: level >= 14,
+            probations: level >= 14,
         }
     }
 }

@@ -45,8 +45,18 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
                     add_all(&mut sum, [&delete.key, &delete.sort, &delete.context, &delete.request_id]);
                 }
             },
-            Some(operation::Kind::HoldDead(dead) | operation::Kind::PurgeDead(dead)) => {
-                dead.records.iter().for_each(|record| add_all(&mut sum, [&record.suffix, &record.digest]));
+            Some(
+                operation::Kind::HoldDead(dead)
+                | operation::Kind::PurgeDead(dead)
+                | operation::Kind::JudgeDead(dead),
+            ) => {
+                for record in &dead.records {
+                    add_all(&mut sum, [&record.suffix, &record.digest]);
+                    // Only a node that knows this field gets it.
+                    if record.listed_at_ms != 0 {
+                        sum.update(&record.listed_at_ms.to_be_bytes());
+                    }
+                }
             }
             Some(
                 operation::Kind::Prepare(body)

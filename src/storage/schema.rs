@@ -13,8 +13,8 @@
 //! - `t`, a region of a Merkle tree: partition (2), keyspace (4), number of the region (1). The value has the
 //!   sums of the region, or says that they are "in doubt". Seven bytes `ff` and a position (8) name an entry of the
 //!   log of their changes (see `antientropy::change_log`).
-//! - `g`, a pointer to a dead record: the time since when it is dead, in milliseconds (8), its storage key.
-//!   The value is empty.
+//! - `g`, a pointer to a dead record: a time by which it is dead, in milliseconds (8), its storage key.
+//!   The value is empty (see `tombstone::dead_index`).
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
 //! - `j`, an entry of a journal (see `replica::journal`): the map version that switched the feed on (8), position (8).
 //! - `i`, an entry of an index (see `replica::index`): the map version that created the index (8), term and key. The value is
@@ -217,7 +217,7 @@ pub fn slot_range(
     (of(first), prefix_end(&of(last)))
 }
 
-/// The key that points to the record under `storage_key`, which is dead since `since`.
+/// The key that points to the record under `storage_key`, which is dead by the time `since`.
 pub fn dead_key(since: WallMs, storage_key: &[u8]) -> Vec<u8> {
     let mut out = vec![DEAD_TAG];
     out.extend_from_slice(&since.0.to_be_bytes());
@@ -225,7 +225,7 @@ pub fn dead_key(since: WallMs, storage_key: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The time since when the record is dead, and the record's storage key; `None` if `key` does not come from
+/// The time by which the record is dead, and the record's storage key; `None` if `key` does not come from
 /// [`dead_key`].
 pub fn split_dead_key(key: &[u8]) -> Option<(WallMs, &[u8])> {
     let (since, storage_key) = key.strip_prefix(&[DEAD_TAG])?.split_first_chunk::<8>()?;

@@ -38,7 +38,7 @@ pub enum Work {
     Backup,
     /// Builds new indexes, and deletes the entries of dropped ones.
     Indexes,
-    /// Deletes the items of DynamoDB tables whose TTL has ended.
+    /// Deletes the `cas` values and the items of DynamoDB tables whose TTL has ended.
     Expiry,
     /// Finishes the transactions whose nodes have died or given up.
     Transactions,

@@ -1,34 +1,49 @@
-//! Deletes tombstones for good, after all replicas have confirmed them.
+//! Deletes tombstones for good, when nothing can bring the deleted value back.
 //!
 //! A deleted key leaves a tombstone. It must stay for as long as any replica, hint or message may still have
 //! the deleted value; otherwise that value would come back. Time-outs alone are not safe: with them deleted
-//! data has come back in other databases (scylla#15243, #4277).
+//! data has come back in other databases (scylla#15243, #4277). A value with a time to live is treated as a tombstone from the moment
+//! when it expires. Both are *dead* records.
 //!
-//! So a tombstone is purged in two phases, after a grace period (`reap`). First every home replica confirms
-//! that it has exactly this record. Then each replica deletes the record, if it still is exactly the same. If
-//! a replica is away, the tombstones stay until it is back, however long that takes.
+//! It is not enough that all replicas have the tombstone. One that got it only now may have sent the deleted value just before,
+//! and that message may still be on its way. So each replica must have held it for longer than a message lives. A replica knows that for
+//! all of its records at once, because it remembers only the exceptions ([`probation`]). So the purge needs no memory for each record.
 //!
-//! A single confirmation is not enough. A replica that got the tombstone only now may have sent the deleted
-//! value to another node or to a client just before, and that message may still be on its way. So the first
-//! confirmation is only noted. The record is purged in a later pass, after the longest time that a message
-//! can take, and only if all confirm it again.
+//! # Rules
 //!
-//! Old hints and old messages could bring the key back too. A record that was read or made longer ago than
-//! `repair.message_age_ms` is not stored. A hint that is older than `hints.window_ms` is stored only by a replica
-//! that has owned the key, and has purged nothing, since the hint was written (`src/replica/last_purge.rs`). The grace period is longer
-//! than both times together with the allowed clock skew. This is checked for the defaults when the product is
-//! built, and for a configuration when a node starts.
+//! Each has a script in `scripts`. `reap_model.rs` tries all orders of events.
 //!
-//! A value with a time to live is treated as a tombstone from the moment when it expires.
+//! 1. **A replica begins *probations*, each with a cutoff: its own time minus the grace.** So one wrong clock purges nothing early.
+//! 2. **A record that is stored after a probation began, and died by its cutoff, is *late* for it.** Such records are rare. If a tree
+//!    has too many, all of its records count as late. A restart discards all probations.
+//! 3. **A probation is over when no message from before it can arrive any more**, by the monotonic clock. With sites, that wait
+//!    begins when all of them have the writes from before the probation (rule 17 of `src/feed/mirror.rs`).
+//! 4. **The first home replica asks all nodes that own or copy the partition** ([`reap`]). One agrees if it durably holds exactly this
+//!    record, which died by the cutoff of a probation that is over, and is not late for it. If all agree, each deletes the record,
+//!    unless it has changed. If a node is away, the records stay until it is back, however long that takes.
+//! 5. **A tombstone of a `cas` key must also be decided, and be older than a fence** (rule 8 of `src/quorum/cas/mod.rs`).
+//! 6. **Old messages and hints are refused.** A record that was read or made longer ago than `repair.message_age_ms` is not stored. A
+//!    hint that is older than `hints.window_ms` is stored only by a replica that has owned the key, and has purged nothing, since the
+//!    hint was written (`src/replica/last_purge.rs`). The grace is longer than both times together with the allowed clock skew.
+//!
+//! [`dead_index`] finds the dead records by their time, and [`walk`] says where a job reads on in such an index.
+//!
+//! The engine's compaction could drop tombstones without a delete, as in ScyllaDB. But replicas would do that at different times, and
+//! their Merkle trees, which are updated with each write, would differ for days.
 //!
 //! Caveats:
-//! - The grace period counts from the tombstone's stamp, so after a clock was ahead, purges are late by its lead. Counting from the
-//!   confirmation instead would revive keys. The guards against the records of a former owner, old hints and old copies of a disk all
+//! - The grace period counts from the tombstone's stamp, so after a clock was ahead, purges are late by its lead. Counting from its
+//!   arrival instead would revive keys. The guards against the records of a former owner, old hints and old copies of a disk all
 //!   judge age by stamps or dates, and would take those from the future for young.
-//! - Monotonic clocks measure how old a message is, and they stand still while a machine is suspended. So a
+//! - Monotonic clocks measure how old a message or a fence is, and they stand still while a machine is suspended. So a
 //!   message that was delayed by this looks younger than it is, and may be stored.
+//! - Releases below level 14 have no probations. A node of this release answers their requests, but leads no purge that needs one of them.
 //! - If a `siblings` record has a live version beside tombstones, it is kept whole, because the tombstones'
 //!   contexts are needed.
 
+pub mod all_probations;
+pub mod dead_index;
 pub mod due;
+pub mod probation;
 pub mod reap;
+pub mod walk;

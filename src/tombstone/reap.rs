@@ -1,19 +1,9 @@
-//! Purges some tombstones of one partition and keyspace. The first of their home replicas leads.
+//! Purges some dead records of one tree: rules 4 and 5 of `src/tombstone/mod.rs`. The first of their home replicas leads.
 //!
-//! Rules, each with a script in `scripts/reap_*.txt`:
-//! 1. Every other home replica is asked which of these records it has, exactly the same and durably.
-//! 2. If a replica lacks some of them, they are sent to it, and it is asked once more.
-//! 3. Only a record that all have confirmed is purged. Each replica deletes its copy only if it is still the
-//!    same.
-//! 4. If a replica can't be reached, or refuses, nothing is purged, and the records wait for it.
-//! 5. The leader deletes its own copies last, when all others have answered. If anything fails before
-//!    that, the next pass starts again from these copies.
-//! 6. A record is purged only if all had also confirmed it in an earlier pass, so long ago that no message
-//!    from before that is still on its way. (A replica that lacked the tombstone may have sent the deleted
-//!    value to another node or a client.) The caller says which records are *ripe* in this sense. The others
-//!    are only reported as confirmed. If a replica lacks a ripe record, it is not ripe any more.
+//! The leader asks each voter once, itself too. A record that a voter lacks is sent to it, and is late there. So it stays until a later
+//! pass. The leader deletes its own copies last. If anything fails before that, a later pass starts again from these copies.
 //!
-//! Invariant: every purged record was confirmed by all home replicas, twice.
+//! Invariant: all voters have agreed to each record that is purged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,136 +11,143 @@ use crate::machine::Machine;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
-/// What can happen while a node leads the purge of some tombstones.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// What a voter says about one record. Each answer is better than the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Verdict {
+    /// It has no record, another version, or one that can't be read.
+    Lacks,
+    /// It has not held the record for a whole probation.
+    Late,
+    Agrees,
+    /// It agrees, and has voted for this version of a `cas` key under the present owners.
+    Voted,
+}
+
+/// What can happen while a node leads a purge. Records are numbered from 0.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Event {
-    /// Begin to purge the records.
     Start,
-    /// A node has answered which of the records it has in exactly the same state. The records are numbered
-    /// from 0.
-    Holds(NodeId, BTreeSet<usize>),
-    /// A node has stored the records that it lacked.
-    Taken(NodeId),
-    /// A node has purged the records that had not changed.
-    Purged(NodeId),
-    /// A node did not answer, or refused to take part.
+    /// A voter has sent a verdict for each record.
+    Judged(NodeId, Vec<Verdict>),
+    /// None of this voter's probations covers the records yet.
+    NotYet(NodeId),
+    /// The fence stands on all voters.
+    Fenced,
+    /// A voter has purged this many records: those that had not changed.
+    Purged(NodeId, usize),
+    /// A voter did not answer, or refused to take part.
     Failed(NodeId),
-    /// The leader has purged its own copies. The number says how many.
-    PurgedOwn(usize),
 }
 
 /// What the machine asks its driver to do.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
-    /// Ask a node which of the records it has in exactly the same state.
+    /// Ask a voter about all records.
     Ask(NodeId),
-    /// Send these records to a node that lacks them.
+    /// Send these records to a voter that lacks them. No answer is needed.
     Push(NodeId, BTreeSet<usize>),
-    /// Ask a node to purge these records.
+    /// Have a coordinator decide these `cas` records, for a later pass. No answer is needed.
+    Settle(BTreeSet<usize>),
+    /// End all rounds that may have seen older versions of these `cas` records.
+    Fence(BTreeSet<usize>),
+    /// Have a voter purge these records.
     Purge(NodeId, BTreeSet<usize>),
-    /// Purge the leader's own copies of these records.
-    PurgeOwn(BTreeSet<usize>),
-    /// The purge of these records has ended.
-    Finish {
-        /// The number of records that were purged here.
-        purged: usize,
-        /// The records that all home replicas have confirmed, but not long enough ago to be purged.
-        confirmed: BTreeSet<usize>,
-        /// The nodes whose answers the remaining records wait for.
-        waits_for: BTreeSet<NodeId>,
-    },
+    Finish(Outcome),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
-    /// The replica was asked which records it has, or will be asked.
-    Asked,
-    /// The replica was sent the records that it lacks.
-    Pushed,
-    /// The replica was asked a second time which records it has.
-    AskedAgain,
-    /// The replica has confirmed that it has these records.
-    Holds(BTreeSet<usize>),
-    /// The replica was asked to purge the records.
-    Purging,
-    /// The replica has purged the records.
-    Purged,
+/// How a purge has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Outcome {
+    /// All voters have answered, and the leader has purged this many records.
+    Purged(usize),
+    /// The probation of a voter is not over, so younger records of the tree must wait too.
+    TooEarly,
+    WaitsFor(NodeId),
+}
+
+/// Who takes part in a purge.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Plan {
+    pub me: NodeId,
+    /// All nodes that own or copy the partition, the leader too.
+    pub voters: BTreeSet<NodeId>,
+    /// In a `cas` keyspace, the home replicas. A majority of their votes decides a version.
+    pub deciders: Option<BTreeSet<NodeId>>,
+    pub records: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Phase {
+    Asking(BTreeMap<NodeId, Vec<Verdict>>),
+    Fencing,
+    /// These voters have yet to purge.
+    Purging(BTreeSet<NodeId>),
+    Over,
 }
 
 /// The state machine of the node that leads the purge.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Reap {
-    records: usize,
-    others: BTreeMap<NodeId, State>,
-    /// The ripe records: all home replicas have confirmed them in an earlier pass, long enough ago.
-    ripe: BTreeSet<usize>,
-    /// The records to purge: all home replicas have confirmed them now, and they are ripe.
+    plan: Plan,
+    phase: Phase,
+    /// The records to purge, once all voters have answered.
     doomed: BTreeSet<usize>,
-    /// The records that all home replicas have confirmed now, but that are not ripe.
-    confirmed: BTreeSet<usize>,
-    over: bool,
 }
 
 impl Reap {
-    /// Prepares to purge `records` records. `ripe` says which of them all replicas have confirmed long enough
-    /// ago. `others` are the other home replicas.
-    pub fn new(records: usize, ripe: BTreeSet<usize>, others: impl IntoIterator<Item = NodeId>) -> Reap {
-        let others = others.into_iter().map(|node| (node, State::Asked)).collect();
-        Reap { records, others, ripe, doomed: BTreeSet::new(), confirmed: BTreeSet::new(), over: false }
+    pub fn new(plan: Plan) -> Reap {
+        Reap { plan, phase: Phase::Asking(BTreeMap::new()), doomed: BTreeSet::new() }
     }
 
-    fn finish(&mut self, purged: usize, waits_for: BTreeSet<NodeId>, effects: &mut Vec<Effect>) {
-        self.over = true;
-        effects.push(Effect::Finish { purged, confirmed: self.confirmed.clone(), waits_for });
+    fn finish(&mut self, outcome: Outcome, effects: &mut Vec<Effect>) {
+        self.phase = Phase::Over;
+        effects.push(Effect::Finish(outcome));
     }
 
-    fn holds(&mut self, node: NodeId, held: BTreeSet<usize>, effects: &mut Vec<Effect>) {
-        let all: BTreeSet<usize> = (0..self.records).collect();
-        let missing: BTreeSet<usize> = all.difference(&held).copied().collect();
-        match self.others.get_mut(&node) {
-            Some(state @ State::Asked) if !missing.is_empty() => {
-                *state = State::Pushed;
-                self.ripe.retain(|record| !missing.contains(record));
-                effects.push(Effect::Push(node, missing));
+    fn decide(&mut self, verdicts: &BTreeMap<NodeId, Vec<Verdict>>, effects: &mut Vec<Effect>) {
+        let records = || 0..self.plan.records;
+        let own = &verdicts[&self.plan.me];
+        for (node, theirs) in verdicts {
+            let lacking = BTreeSet::from_iter(
+                records().filter(|at| theirs[*at] == Verdict::Lacks && own[*at] != Verdict::Lacks),
+            );
+            if !lacking.is_empty() {
+                effects.push(Effect::Push(*node, lacking));
             }
-            Some(state @ (State::Asked | State::AskedAgain)) => {
-                *state = State::Holds(held);
-                self.doom(effects);
-            }
-            _ => {}
         }
-    }
-
-    /// Once all replicas have answered, purges the records that are confirmed and ripe.
-    fn doom(&mut self, effects: &mut Vec<Effect>) {
-        let mut confirmed: BTreeSet<usize> = (0..self.records).collect();
-        let mut lacking = BTreeSet::new();
-        for (node, state) in &self.others {
-            let State::Holds(held) = state else { return };
-            if held.len() < self.records {
-                lacking.insert(*node);
-            }
-            confirmed.retain(|record| held.contains(record));
+        let is_agreed = |at: &usize| verdicts.values().all(|theirs| theirs[*at] >= Verdict::Agrees);
+        let is_decided = |at: &usize| {
+            self.plan.deciders.as_ref().is_none_or(|homes| {
+                let votes = verdicts
+                    .iter()
+                    .filter(|(node, theirs)| homes.contains(node) && theirs[*at] == Verdict::Voted);
+                2 * votes.count() > homes.len()
+            })
+        };
+        let (doomed, undecided): (BTreeSet<usize>, BTreeSet<usize>) =
+            records().filter(is_agreed).partition(is_decided);
+        self.doomed = doomed;
+        if !undecided.is_empty() {
+            effects.push(Effect::Settle(undecided));
         }
-        (self.doomed, self.confirmed) = confirmed.into_iter().partition(|record| self.ripe.contains(record));
-        assert!(
-            self.others.values().all(|s| matches!(s, State::Holds(held) if self.doomed.is_subset(held))),
-            "a record may only be purged if every home replica has confirmed it"
-        );
         if self.doomed.is_empty() {
-            return self.finish(0, lacking, effects);
+            self.finish(Outcome::Purged(0), effects);
+        } else if self.plan.deciders.is_some() {
+            self.phase = Phase::Fencing;
+            effects.push(Effect::Fence(self.doomed.clone()));
+        } else {
+            self.purge(effects);
         }
-        for (node, state) in &mut self.others {
-            *state = State::Purging;
-            effects.push(Effect::Purge(*node, self.doomed.clone()));
-        }
-        self.purge_own(effects);
     }
 
-    fn purge_own(&mut self, effects: &mut Vec<Effect>) {
-        if self.others.values().all(|state| *state == State::Purged) {
-            effects.push(Effect::PurgeOwn(self.doomed.clone()));
+    fn purge(&mut self, effects: &mut Vec<Effect>) {
+        let mut others = self.plan.voters.clone();
+        others.remove(&self.plan.me);
+        if others.is_empty() {
+            effects.push(Effect::Purge(self.plan.me, self.doomed.clone()));
         }
+        effects.extend(others.iter().map(|node| Effect::Purge(*node, self.doomed.clone())));
+        self.phase = Phase::Purging(others);
     }
 }
 
@@ -159,36 +156,43 @@ impl Machine for Reap {
     type Effect = Effect;
 
     fn step(&mut self, _: Mono, event: Event, effects: &mut Vec<Effect>) {
-        if self.over {
-            return;
-        }
-        match event {
-            Event::Start if self.others.is_empty() => self.doom(effects),
-            Event::Start => effects.extend(self.others.keys().map(|node| Effect::Ask(*node))),
-            Event::Holds(node, held) => self.holds(node, held, effects),
-            Event::Taken(node) => {
-                if let Some(state @ State::Pushed) = self.others.get_mut(&node) {
-                    *state = State::AskedAgain;
-                    effects.push(Effect::Ask(node));
+        match (&mut self.phase, event) {
+            (Phase::Over, _) => {}
+            (_, Event::Start) => effects.extend(self.plan.voters.iter().map(|node| Effect::Ask(*node))),
+            (Phase::Asking(verdicts), Event::Judged(node, theirs)) => {
+                assert!(
+                    self.plan.voters.contains(&node) && theirs.len() == self.plan.records,
+                    "this was not asked"
+                );
+                verdicts.insert(node, theirs);
+                if verdicts.len() == self.plan.voters.len() {
+                    let verdicts = std::mem::take(verdicts);
+                    self.decide(&verdicts, effects);
                 }
             }
-            Event::Purged(node) => {
-                if let Some(state @ State::Purging) = self.others.get_mut(&node) {
-                    *state = State::Purged;
-                    self.purge_own(effects);
+            (Phase::Fencing, Event::Fenced) => self.purge(effects),
+            (Phase::Purging(_), Event::Purged(node, purged)) if node == self.plan.me => {
+                self.finish(Outcome::Purged(purged), effects);
+            }
+            (Phase::Purging(others), Event::Purged(node, _)) => {
+                if others.remove(&node) && others.is_empty() {
+                    effects.push(Effect::Purge(self.plan.me, self.doomed.clone()));
                 }
             }
-            // Some replicas may have purged the records already. They get the tombstones back, and purge them
-            // again in a later pass.
-            Event::Failed(node) => self.finish(0, BTreeSet::from([node]), effects),
-            Event::PurgedOwn(purged) => self.finish(purged, BTreeSet::new(), effects),
+            (_, Event::NotYet(_)) => self.finish(Outcome::TooEarly, effects),
+            // Some voters may have purged the records already. They get them back, and purge them again in a later pass.
+            (_, Event::Failed(node)) => self.finish(Outcome::WaitsFor(node), effects),
+            (_, Event::Judged(..) | Event::Fenced | Event::Purged(..)) => {}
         }
     }
 
     fn check_invariants(&self) {
-        assert!(self.doomed.iter().all(|record| *record < self.records && self.ripe.contains(record)));
-        let purging = self.others.values().any(|state| matches!(state, State::Purging | State::Purged));
-        assert!(!purging || !self.doomed.is_empty(), "something is purged that nobody has confirmed");
+        assert!(
+            self.plan.voters.contains(&self.plan.me),
+            "a node leads the purge of a tree that it does not have"
+        );
+        let has_begun = matches!(self.phase, Phase::Fencing | Phase::Purging(_));
+        assert!(!has_begun || !self.doomed.is_empty(), "something is purged that nobody has agreed to");
     }
 }
 

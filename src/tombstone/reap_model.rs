@@ -1,339 +1,329 @@
-//! A model that tries every order of events while the tombstone of one key with three replicas is purged. At
-//! any time two replicas may exchange records, the leader may die and start again, messages may be late, and
-//! a client may write a new value. Old copies of the deleted value are on their way until the grace period is
-//! over. A replica that still has the value may send it to a reader at any time. A fallback may keep a hint with
-//! the deleted value for as long as it likes, and deliver it at any time.
+//! A model that tries every order of events while one dead record with three replicas is purged, with the real probations and the
+//! real machine of the leader. A record is a number, and a merge keeps the greater one: nothing, the old value, its tombstone, a new
+//! value. At the start two replicas have acknowledged the tombstone.
 //!
-//! In the model a record is a number, and a merge keeps the greater one: nothing, the old value, its
-//! tombstone, a new value. At the start two of the three replicas have acknowledged the tombstone.
+//! Whoever holds a version sends it to everybody all the time. Such a message arrives often or never, until the end of the next tick.
+//! That stands for read repair, anti-entropy and transfers. A request to purge may arrive at any later time, or never.
+//!
+//! The models in `tests/rooms/model` have the rest: `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::time::Duration;
 
-use super::{Effect, Event, Reap};
+use super::{Effect, Event, Plan, Reap, Verdict};
 use crate::machine::Machine as _;
-use crate::types::ids::NodeId;
-use crate::types::time::Mono;
+use crate::tombstone::probation::{Mirrored, Now, Probations};
+use crate::types::ids::{NodeId, PartitionId};
+use crate::types::time::{Mono, WallMs};
 
 const NOTHING: u8 = 0;
 const OLD: u8 = 1;
-const TOMBSTONE: u8 = 2;
+const DEAD: u8 = 2;
 const NEW: u8 = 3;
+const TICK: Duration = Duration::from_secs(1);
+/// That is enough for a probation that a late record has spoilt, and for another one.
+const TICKS: u64 = 5;
+const TREE: PartitionId = PartitionId(0);
+const BACK: &str = "the deleted value is back";
+const LOST: &str = "a later write is lost";
+const EARLY: &str = "a record is purged within its grace";
 
 /// A bug that is planted, to prove that the model finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Canary {
-    None,
-    /// One of the home replicas is never asked whether it has the tombstone (known failure F01).
+enum Bug {
+    /// Rule 1: the leader's clock sets all cutoffs.
+    OneClock,
+    /// Rule 2.
+    LateNotNoted,
+    /// Rule 2: a restart discards the notes, but not the probations.
+    ProbationOutlivesRestart,
+    /// Rule 3: a probation lasts no longer than a message lives.
+    ShortProbation,
+    /// Rule 4 (known failure F01).
     OneIsNotAsked,
-    /// Old messages arrive after the grace period (known failure F04).
-    LateMessages,
-    /// A replica deletes its record when it is asked to, even if the record has changed.
+    /// Rule 4: a replica deletes whatever it has.
     BlindPurge,
-    /// A record is purged at the first confirmation, without waiting for late messages.
-    PurgedAtOnce,
-    /// A value that was read before all replicas had confirmed the tombstone arrives, even after the longest
-    /// time that a message can take.
-    LateCopies,
-    /// A replica accepts an old hint although it has purged records since the hint was written.
+    /// Rule 6 (known failure F04).
+    LateMessages,
+    /// Rule 6.
     HintAfterPurge,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// What can happen beside the purge. All at once would have too many states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scene {
+    Restart,
+    NewWrite,
+    /// A fallback keeps a hint with the old value for the last replica, and delivers it at any time.
+    OldHint,
+    /// The grace ends with the second tick, but the leader's clock is far ahead.
+    WrongClock,
+}
+
+#[derive(Debug, Clone, Hash, Default)]
+struct Replica {
+    record: u8,
+    probations: Probations,
+}
+
+#[derive(Debug, Clone, Hash, Default)]
 struct World {
-    replicas: [u8; 3],
+    tick: u64,
+    replicas: [Replica; 3],
+    /// For each version, the first tick in which no message has it any more.
+    flies_until: [u64; 4],
     leader: Option<Reap>,
-    /// The effects that are still to be carried out. The flag says whether they come from the current leader
-    /// (true) or from an earlier one.
-    effects: BTreeSet<(bool, Effect)>,
-    /// The answers that are on their way to the current leader.
-    events: BTreeSet<Event>,
-    begun: bool,
-    deaths_left: u8,
-    /// How many copies of the old value are still on their way.
-    old_left: u8,
-    /// How many writes of the new value may still happen.
-    new_left: u8,
-    /// How many reads of the old value may still happen.
-    reads_left: u8,
-    /// The replicas to which a copy of the old value from such a read is on its way.
-    read: BTreeSet<usize>,
-    /// The replica for which a fallback keeps a hint with the old value.
-    hint_for: Option<usize>,
-    /// Whether that replica has purged a record since the hint was written.
-    purged: bool,
-    /// Whether the leader remembers that all replicas have confirmed the tombstone.
-    confirmed: bool,
-    /// Whether the confirmation is old enough for a purge.
-    ripe: bool,
+    /// The requests that are on their way. Those of an earlier leader get no answer.
+    requests: BTreeSet<(bool, Effect)>,
+    /// Whether the restart or the write of the scene has happened, or the target of its hint has purged.
+    is_spent: bool,
 }
 
-/// The leader dies and forgets everything.
-fn die(world: &mut World) {
-    world.deaths_left -= 1;
-    world.confirmed = false;
-    world.ripe = false;
-    end(world);
+type Change<'a> = &'a dyn Fn(&mut World);
+
+#[derive(Clone, Copy)]
+struct Model {
+    scene: Scene,
+    bug: Option<Bug>,
 }
 
-/// Ends a leader. Its messages may still arrive, but the answers to them are lost.
+impl Model {
+    fn has(self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    fn dead_since(self) -> WallMs {
+        WallMs(if self.scene == Scene::WrongClock { 2 } else { 0 })
+    }
+
+    fn advance(self, probations: &mut Probations, at: usize, tick: u64) {
+        let is_ahead = self.scene == Scene::WrongClock && (at == 0 || self.has(Bug::OneClock));
+        let cutoff = WallMs(if is_ahead { 100 } else { tick });
+        let length = if self.has(Bug::ShortProbation) { TICK / 2 } else { TICK };
+        probations.advance(
+            Now { mono: Mono(tick * 1_000_000), wall: cutoff, cutoff },
+            length,
+            &Mirrored::default(),
+        );
+    }
+
+    fn store(self, replica: &mut Replica, version: u8) {
+        if version == DEAD && replica.record < DEAD && !self.has(Bug::LateNotNoted) {
+            replica.probations.note(TREE, b"key", self.dead_since());
+        }
+        replica.record = replica.record.max(version);
+    }
+
+    fn restart(self, world: &mut World, at: usize) {
+        let probations = &mut world.replicas[at].probations;
+        *probations = Probations::default();
+        let first = if self.has(Bug::ProbationOutlivesRestart) { 0 } else { world.tick + 1 };
+        for tick in first..=world.tick {
+            self.advance(probations, at, tick);
+        }
+        if at == 0 {
+            end(world);
+        }
+    }
+
+    fn begin(self, world: &mut World) {
+        let voters = (0..if self.has(Bug::OneIsNotAsked) { 2 } else { 3 }).map(NodeId).collect();
+        world.leader = Some(Reap::new(Plan { me: NodeId(0), voters, deciders: None, records: 1 }));
+        step(world, Event::Start);
+    }
+
+    fn answer(self, world: &mut World, request: &Effect) -> Event {
+        match *request {
+            Effect::Ask(node) => {
+                let Replica { record, probations } = &world.replicas[node.0 as usize];
+                match *record {
+                    _ if probations.cutoff(TREE) < Some(self.dead_since()) => Event::NotYet(node),
+                    DEAD if probations.clears(TREE, b"key", self.dead_since()) => {
+                        Event::Judged(node, vec![Verdict::Agrees])
+                    }
+                    DEAD => Event::Judged(node, vec![Verdict::Late]),
+                    _ => Event::Judged(node, vec![Verdict::Lacks]),
+                }
+            }
+            Effect::Purge(node, _) => {
+                let record = &mut world.replicas[node.0 as usize].record;
+                if *record == DEAD || self.has(Bug::BlindPurge) {
+                    *record = NOTHING;
+                    world.is_spent |= self.scene == Scene::OldHint && node == NodeId(2);
+                }
+                Event::Purged(node, 1)
+            }
+            _ => unreachable!("no other request is sent"),
+        }
+    }
+
+    /// Calls `then` with each change that can follow this state.
+    fn changes(self, world: &World, then: &mut dyn FnMut(Change<'_>)) {
+        if world.tick < TICKS {
+            then(&|world| {
+                world.tick += 1;
+                for (at, replica) in world.replicas.iter_mut().enumerate() {
+                    self.advance(&mut replica.probations, at, world.tick);
+                }
+            });
+        }
+        for at in 0..3 {
+            for version in world.replicas[at].record + 1..=NEW {
+                let is_late = version == OLD && self.has(Bug::LateMessages);
+                if world.tick < world.flies_until[usize::from(version)] || is_late {
+                    then(&|world| self.store(&mut world.replicas[at], version));
+                }
+            }
+            if self.scene == Scene::Restart && !world.is_spent {
+                then(&|world| {
+                    world.is_spent = true;
+                    self.restart(world, at);
+                });
+            }
+            if self.scene == Scene::NewWrite && !world.is_spent {
+                then(&|world| {
+                    world.is_spent = true;
+                    world.replicas[at].record = NEW;
+                    world.replicas[(at + 1) % 3].record = NEW;
+                });
+            }
+        }
+        if self.scene == Scene::OldHint && (!world.is_spent || self.has(Bug::HintAfterPurge)) {
+            then(&|world| self.store(&mut world.replicas[2], OLD));
+        }
+        let first = &world.replicas[0];
+        if world.leader.is_some() {
+            then(&|world| step(world, Event::Failed(NodeId(1))));
+        } else if first.record == DEAD && first.probations.cutoff(TREE).is_some() {
+            then(&|world| self.begin(world));
+        }
+        for sent @ (is_awaited, request) in &world.requests {
+            then(&|world| {
+                world.requests.remove(sent);
+                let event = self.answer(world, request);
+                if *is_awaited {
+                    step(world, event);
+                }
+            });
+        }
+    }
+
+    fn problem(self, world: &World) -> Option<&'static str> {
+        let reads = [0, 1, 2].map(|at| world.replicas[at].record.max(world.replicas[(at + 1) % 3].record));
+        if reads.contains(&OLD) {
+            return Some(BACK);
+        }
+        if self.scene == Scene::NewWrite && world.is_spent && reads != [NEW; 3] {
+            return Some(LOST);
+        }
+        (world.tick <= self.dead_since().0 && reads.contains(&NOTHING)).then_some(EARLY)
+    }
+
+    /// Returns how many states there are, and in how many of them the record is gone.
+    fn explore(self) -> Result<(usize, usize), (&'static str, Box<World>)> {
+        let mut queue = VecDeque::new();
+        for third in [NOTHING, OLD, DEAD] {
+            // It makes no difference which of the two followers lacks the tombstone.
+            for lacking in [0, 2] {
+                let mut world = World::default();
+                for (at, replica) in world.replicas.iter_mut().enumerate() {
+                    replica.record = if at == lacking { third } else { DEAD };
+                    self.advance(&mut replica.probations, at, 0);
+                }
+                queue.push_back(sending(world));
+            }
+        }
+        let mut seen = HashSet::new();
+        let mut gone = 0;
+        while let Some(world) = queue.pop_front() {
+            if let Some(problem) = self.problem(&world) {
+                return Err((problem, Box::new(world)));
+            }
+            gone += usize::from(world.replicas.iter().all(|replica| replica.record == NOTHING));
+            self.changes(&world, &mut |change| {
+                let mut next = world.clone();
+                change(&mut next);
+                let next = sending(next);
+                let mut hasher = DefaultHasher::new();
+                next.hash(&mut hasher);
+                if seen.insert(hasher.finish()) {
+                    queue.push_back(next);
+                }
+            });
+            assert!(seen.len() < 1_000_000, "too many states");
+        }
+        Ok((seen.len(), gone))
+    }
+}
+
+fn sending(mut world: World) -> World {
+    for until in &mut world.flies_until {
+        if *until <= world.tick {
+            *until = 0;
+        }
+    }
+    for replica in world.replicas.iter().filter(|replica| replica.record != NOTHING) {
+        world.flies_until[usize::from(replica.record)] = world.tick + 2;
+    }
+    world
+}
+
+/// Ends a leader. Its requests to purge may still arrive.
 fn end(world: &mut World) {
     world.leader = None;
-    world.events.clear();
-    let sent = world.effects.iter().filter(|(_, effect)| !matches!(effect, Effect::Ask(_)));
-    world.effects = sent.map(|(_, effect)| (false, effect.clone())).collect();
+    let purges = world.requests.iter().filter(|(_, request)| matches!(request, Effect::Purge(..)));
+    world.requests = purges.map(|(_, request)| (false, request.clone())).collect();
 }
 
 fn step(world: &mut World, event: Event) {
     let Some(leader) = &mut world.leader else { return };
     let mut effects = Vec::new();
-    leader.step(Mono(0), event, &mut effects);
-    leader.check_invariants();
+    leader.checked_step(Mono(0), event, &mut effects);
     for effect in effects {
         match effect {
-            Effect::Finish { confirmed, .. } => {
-                end(world);
-                if !confirmed.is_empty() {
-                    world.confirmed = true;
-                    world.ripe = false;
-                }
-            }
-            effect => drop(world.effects.insert((true, effect))),
+            Effect::Finish(_) => end(world),
+            // The leader sends its record all the time anyway.
+            Effect::Push(..) => {}
+            request => _ = world.requests.insert((true, request)),
         }
     }
 }
 
-fn carry_out(world: &mut World, canary: Canary, lives: bool, effect: &Effect) {
-    let (purge, event) = match effect {
-        Effect::Ask(node) => {
-            let holds = world.replicas[at(*node)] == TOMBSTONE;
-            (None, Event::Holds(*node, holds.then_some(0).into_iter().collect()))
-        }
-        Effect::Push(node, _) => {
-            let held = &mut world.replicas[at(*node)];
-            *held = TOMBSTONE.max(*held);
-            (None, Event::Taken(*node))
-        }
-        Effect::Purge(node, _) => (Some(at(*node)), Event::Purged(*node)),
-        Effect::PurgeOwn(_) => (Some(0), Event::PurgedOwn(1)),
-        Effect::Finish { .. } => return,
-    };
-    if let Some(at) = purge
-        && (world.replicas[at] == TOMBSTONE || canary == Canary::BlindPurge)
-    {
-        world.replicas[at] = NOTHING;
-        world.purged |= world.hint_for == Some(at);
-    }
-    if lives {
-        world.events.insert(event);
-    }
+fn assert_sound(scene: Scene) {
+    let explored = Model { scene, bug: None }.explore();
+    let (states, gone) =
+        explored.unwrap_or_else(|(problem, world)| panic!("{scene:?}: {problem}: {world:#?}"));
+    println!("{scene:?}: {states} states");
+    assert!(states > 1_000 && gone > 0, "{scene:?}: the record is gone in {gone} of {states} states");
 }
 
-fn at(node: NodeId) -> usize {
-    usize::try_from(node.0).expect("small")
+#[test]
+fn a_wrong_clock_purges_nothing_early() {
+    assert_sound(Scene::WrongClock);
 }
-
-/// All states that can follow this one.
-fn next(world: &World, canary: Canary) -> Vec<World> {
-    let mut all = Vec::new();
-    let mut push = |change: &dyn Fn(&mut World)| {
-        let mut changed = world.clone();
-        change(&mut changed);
-        if changed != *world {
-            all.push(changed);
-        }
-    };
-    for (i, j) in [(0, 1), (0, 2), (1, 2)] {
-        push(&|world| {
-            let merged = world.replicas[i].max(world.replicas[j]);
-            (world.replicas[i], world.replicas[j]) = (merged, merged);
-        });
-    }
-    if world.leader.is_none() && world.replicas[0] == TOMBSTONE {
-        push(&|world| {
-            let others = if canary == Canary::OneIsNotAsked { 1..2 } else { 1..3 };
-            let is_ripe = world.ripe || canary == Canary::PurgedAtOnce;
-            world.leader = Some(Reap::new(1, is_ripe.then_some(0).into_iter().collect(), others.map(NodeId)));
-            world.begun = true;
-            step(world, Event::Start);
-        });
-    }
-    for (lives, effect) in &world.effects {
-        push(&|world| {
-            world.effects.remove(&(*lives, effect.clone()));
-            carry_out(world, canary, *lives, effect);
-        });
-        // The leader's message may also get lost. Then the leader gets no answer.
-        if let (true, Effect::Ask(node) | Effect::Push(node, _) | Effect::Purge(node, _)) = (*lives, effect) {
-            push(&|world| {
-                world.effects.remove(&(true, effect.clone()));
-                world.events.insert(Event::Failed(*node));
-            });
-        }
-    }
-    for event in &world.events {
-        push(&|world| {
-            world.events.remove(event);
-            step(world, event.clone());
-        });
-    }
-    if world.leader.is_some() && world.deaths_left > 0 {
-        push(&die);
-    }
-    if world.confirmed && !world.ripe {
-        // The confirmation gets old enough for a purge. That is after the longest time that a message can
-        // take.
-        push(&|world| {
-            world.ripe = true;
-            if canary != Canary::LateCopies {
-                world.read.clear();
-            }
-        });
-    }
-    for to in 0..3 {
-        if world.reads_left > 0 && (0..3).any(|from| from != to && world.replicas[from] == OLD) {
-            push(&|world| {
-                world.reads_left -= 1;
-                world.read.insert(to);
-            });
-        }
-        if world.read.contains(&to) {
-            push(&|world| {
-                world.read.remove(&to);
-                world.replicas[to] = OLD.max(world.replicas[to]);
-            });
-        }
-    }
-    if let Some(target) = world.hint_for
-        && (!world.purged || canary == Canary::HintAfterPurge)
-    {
-        push(&|world| {
-            world.hint_for = None;
-            world.purged = false;
-            world.replicas[target] = OLD.max(world.replicas[target]);
-        });
-    }
-    for replica in 0..3 {
-        if world.old_left > 0 && (!world.begun || canary == Canary::LateMessages) {
-            push(&|world| {
-                world.old_left -= 1;
-                world.replicas[replica] = OLD.max(world.replicas[replica]);
-            });
-        }
-        if world.new_left > 0 {
-            push(&|world| {
-                world.new_left -= 1;
-                world.replicas[replica] = NEW.max(world.replicas[replica]);
-            });
-        }
-    }
-    all
-}
-
-/// What is wrong in this state, if anything is.
-fn problem(world: &World, new: u8) -> Option<&'static str> {
-    let most = world.replicas.iter().copied().max();
-    if most == Some(OLD) {
-        return Some("the deleted value is back");
-    }
-    // If a replica has stored the new value, no purge may remove it.
-    let has_new = world.replicas.contains(&NEW);
-    if new > 0 && world.new_left == 0 && !has_new {
-        return Some("the new value is gone");
-    }
-    None
-}
-
-/// How often each of these events can happen in a run of the model.
-#[derive(Debug, Clone, Copy)]
-struct Budget {
-    /// Old copies of the deleted value that arrive, and deaths of the leader.
-    old: u8,
-    /// Writes of a new value.
-    new: u8,
-    /// Reads of the old value.
-    reads: u8,
-    /// Whether there is a hint with the old value.
-    has_hint: bool,
-}
-
-fn explore(canary: Canary, budget: Budget) -> Result<usize, Box<(&'static str, World)>> {
-    let Budget { old, new, reads, has_hint } = budget;
-    let targets = if has_hint { vec![Some(0), Some(1), Some(2)] } else { vec![None] };
-    let mut seen = BTreeSet::new();
-    let mut queue = VecDeque::new();
-    for third in [NOTHING, OLD, TOMBSTONE] {
-        // It makes no difference which of the two other replicas is which, so only one order is tried.
-        for lacking in [0, 2] {
-            let mut replicas = [TOMBSTONE; 3];
-            replicas[lacking] = third;
-            queue.extend(targets.iter().map(|&hint_for| World {
-                replicas,
-                leader: None,
-                effects: BTreeSet::new(),
-                events: BTreeSet::new(),
-                begun: false,
-                deaths_left: old.max(u8::from(has_hint)),
-                old_left: old,
-                new_left: new,
-                reads_left: reads,
-                read: BTreeSet::new(),
-                hint_for,
-                purged: false,
-                // What the leader remembers may be out of date. The model includes this case, because it is
-                // the more difficult one.
-                confirmed: reads == 0,
-                ripe: reads == 0,
-            }));
-        }
-    }
-    while let Some(world) = queue.pop_front() {
-        if !seen.insert(world.clone()) {
-            continue;
-        }
-        if let Some(problem) = problem(&world, new) {
-            return Err(Box::new((problem, world)));
-        }
-        assert!(seen.len() < 1_000_000, "too many states");
-        queue.extend(next(&world, canary));
-    }
-    Ok(seen.len())
-}
-
-// Old copies, a new write, reads and hints are tried one after the other, because together they have too many
-// states.
-const OLD_COPY: Budget = Budget { old: 1, new: 0, reads: 0, has_hint: false };
-const NEW_WRITE: Budget = Budget { old: 0, new: 1, reads: 0, has_hint: false };
-const ONE_READ: Budget = Budget { old: 0, new: 0, reads: 1, has_hint: false };
-const ONE_HINT: Budget = Budget { old: 0, new: 0, reads: 0, has_hint: true };
 
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn f01_nothing_that_can_happen_brings_a_deleted_value_back() {
-    let holds_in = |world: Budget| {
-        let states = explore(Canary::None, world);
-        let states = states.unwrap_or_else(|wrong| panic!("{}: {:#?}", wrong.0, wrong.1));
-        println!("{states} states");
-        assert!(states > 1_000, "only {states} states");
-    };
-    // Each takes long, so they run at the same time. A panic of one of them ends the test.
-    std::thread::scope(|scope| {
-        for world in [OLD_COPY, NEW_WRITE, ONE_READ, ONE_HINT] {
-            scope.spawn(move || holds_in(world));
-        }
-    });
+    for scene in [Scene::Restart, Scene::NewWrite, Scene::OldHint] {
+        assert_sound(scene);
+    }
 }
 
 #[test]
 fn each_rule_is_needed() {
-    for (canary, world, expected) in [
-        (Canary::OneIsNotAsked, OLD_COPY, "the deleted value is back"),
-        (Canary::LateMessages, OLD_COPY, "the deleted value is back"),
-        (Canary::BlindPurge, NEW_WRITE, "the new value is gone"),
-        (Canary::PurgedAtOnce, ONE_READ, "the deleted value is back"),
-        (Canary::LateCopies, ONE_READ, "the deleted value is back"),
-        (Canary::HintAfterPurge, ONE_HINT, "the deleted value is back"),
+    for (bug, scene, expected) in [
+        (Bug::OneClock, Scene::WrongClock, EARLY),
+        (Bug::LateNotNoted, Scene::OldHint, BACK),
+        (Bug::ProbationOutlivesRestart, Scene::Restart, BACK),
+        (Bug::ShortProbation, Scene::OldHint, BACK),
+        (Bug::OneIsNotAsked, Scene::OldHint, BACK),
+        (Bug::BlindPurge, Scene::NewWrite, LOST),
+        (Bug::LateMessages, Scene::OldHint, BACK),
+        (Bug::HintAfterPurge, Scene::OldHint, BACK),
     ] {
-        let (problem, _) = *explore(canary, world).expect_err("the bug is found");
-        assert_eq!(problem, expected, "{canary:?}");
+        let found = Model { scene, bug: Some(bug) }.explore().map_err(|(problem, _)| problem);
+        assert_eq!(found, Err(expected), "{bug:?}");
     }
 }

@@ -5,6 +5,7 @@
 
 mod cas;
 mod dead_rows;
+mod purge;
 mod relations;
 mod trends;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 pub use self::cas::*;
 pub use self::dead_rows::*;
+pub use self::purge::*;
 pub use self::trends::*;
 
 /// Longest partition key, in bytes. A storage key is escaped and therefore up to twice as long; this limit
@@ -138,23 +140,6 @@ const _: () = assert!(
 const _: () = assert!(TOMBSTONE_GRACE_DEFAULT.as_secs() > SESSION_KEEPS.as_secs());
 /// The longest grace of tombstones (the time before they may be purged) that can be configured.
 pub const TOMBSTONE_GRACE_MAX: Duration = Duration::from_secs(365 * 86_400);
-/// How many tombstones of one partition and keyspace are read and purged together.
-pub const REAP_RECORDS: usize = 256;
-/// How many dead records (deleted or expired ones) a node collects in memory before it purges them, partition
-/// by partition: 64 for each of 256 partitions.
-pub const REAP_GATHERED: usize = 16_384;
-/// The most bytes of dead records (keys and values) that a node collects in memory before it purges them.
-pub const REAP_GATHERED_BYTES: usize = 16 << 20;
-/// How many tombstones a node remembers as confirmed by all home replicas, until it may purge them. This list
-/// takes about 20 MB. Further tombstones wait.
-pub const REAP_CONFIRMED: usize = 1 << 18;
-/// A tombstone that all home replicas have is still stored for the greatest age of a message, plus this time.
-/// One reason is that a receiver may underestimate the age of a message, by the time that it takes to notice
-/// a silent link. The other is that the last check of the tombstone takes a moment.
-pub const REAP_MARGIN: Duration = Duration::from_secs(2);
-/// The longest pause between two searches for tombstones to purge. If a quarter of the grace of tombstones is
-/// shorter than this, the node searches that often.
-pub const REAP_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// How often a node compares its data with each peer (anti-entropy). If the trees are equal, that costs one
 /// message.
 pub const REPAIR_INTERVAL_DEFAULT: Duration = Duration::from_secs(60);

@@ -8,12 +8,16 @@ use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
+use quoral::replica::stored;
 use quoral::ring::layout::Member;
 use quoral::ring::preflist::homes;
 use quoral::ring::transition::plans::StagedChange;
 use quoral::ring::transition::staging::ClusterEdit;
-use quoral::storage::Storage as _;
+use quoral::storage::Storage;
+use quoral::telemetry::workers::Work;
+use quoral::tombstone::dead_index::DeadPage;
 use quoral::types::key::Position;
+use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
 
 use crate::canaries::has_canaries;
@@ -27,7 +31,7 @@ use crate::history::{Op, Space};
 use crate::owners::{is_over, member, step_until};
 use crate::upkeep::{BRIEF, Purge, Upkeep};
 
-/// Tombstones are purged after about three seconds.
+/// Tombstones are purged after about six seconds.
 const HASTY: Upkeep = Upkeep {
     interval_ms: 300,
     read_repair: true,
@@ -366,6 +370,73 @@ fn f18_an_empty_replica_outvotes_no_full_one() {
         }
         assert_eq!(lost > 0, canary.is_some(), "{canary:?}: not found {lost} times");
     }
+}
+
+/// How many entries each node has in its index of dead records.
+fn listed(cluster: &Cluster) -> Vec<usize> {
+    let count = |storage: &dyn Storage| {
+        let page = DeadPage::read(storage, &[], WallMs(u64::MAX), &mut |_| Some(WallMs(u64::MAX)));
+        page.expect("memory can be read").entries.values().map(Vec::len).sum()
+    };
+    cluster.hosts.iter().map(|host| count(&*host.storage)).collect()
+}
+
+/// Nothing is purged while a replica is away, and the backlog does not count as work that a leader could do. Afterwards nothing is
+/// left of the keys, not even the entries of their renewals.
+#[test]
+fn a_backlog_waits_for_a_node_and_then_leaves_nothing_behind() {
+    apart!();
+    let space = space(BRIEF, false);
+    let mut cluster = cluster(3, 0, &space, HASTY, None);
+    cluster.crash(2, 1, true);
+    for _ in 0..3 {
+        for key in 0..8 {
+            does(&mut cluster, Deed::Put, Ask { key: format!("k{key}"), ..ask(0, &space, 2) });
+        }
+        run(&mut cluster, 600);
+    }
+    run(&mut cluster, 10_000);
+    assert_eq!(records(&cluster), [8, 8, 0]);
+    assert!(listed(&cluster)[0] > 8, "renewals have left entries: {:?}", listed(&cluster));
+    let statuses = cluster.hosts[..2]
+        .iter()
+        .map(|host| host.service().expect("it runs").coordinator.metrics.workers.status(Work::Tombstones));
+    let status = statuses.max_by_key(|status| status.backlog.oldest).expect("two nodes");
+    assert_eq!(status.waits_for, [cluster.hosts[2].id].into());
+    assert!(
+        status.backlog.oldest > Duration::from_secs(1) && status.backlog.workable.is_zero(),
+        "{status:?}"
+    );
+
+    cluster.bounce(2);
+    step_until(&mut cluster, "an empty index", 30_000, |cluster| listed(cluster) == [0; 3]);
+    assert_eq!(records(&cluster), [0; 3]);
+}
+
+/// Nobody reads the value, so the expiry must make its tombstone. The purge then needs no round of Paxos for it.
+#[test]
+fn a_cas_value_that_expires_is_purged_after_one_grace() {
+    apart!();
+    const GRACE_MS: u64 = 6_000;
+    let space = Arc::new(Space { name: BRIEF.into(), conflicts: Conflicts::Cas, ..default_space(3) });
+    let upkeep = Upkeep { purge: Some(Purge { grace_ms: GRACE_MS, age_ms: 800 }), ..HASTY };
+    let mut cluster = cluster(3, 0, &space, upkeep, None);
+    does(&mut cluster, Deed::Put, Ask { level: None, ..ask(0, &space, 2) });
+    let has_value = |cluster: &Cluster| {
+        cluster.hosts.iter().any(|host| {
+            let value_of = |key: &Vec<u8>| stored::load(&*host.storage, key).ok().flatten();
+            holding(&*host.storage).keys().filter_map(value_of).any(|found| found.record.has_value())
+        })
+    };
+    step_until(&mut cluster, "the tombstone", GRACE_MS - 1_000, |cluster| !has_value(cluster));
+    let before: Vec<_> = cluster.hosts.iter().map(|host| holding(&*host.storage)).collect();
+    step_until(&mut cluster, "the purge", 2 * GRACE_MS, |cluster| {
+        for (host, before) in cluster.hosts.iter().zip(&before) {
+            let now = holding(&*host.storage);
+            assert!(now.is_empty() || now == *before, "the tombstone was written again");
+        }
+        records(cluster) == [0; 3]
+    });
 }
 
 /// While all disks are full, deletes work and tombstones are purged, but puts fail. They work again when

@@ -108,8 +108,8 @@ pub enum Step {
     Wait(u64),
     /// Waits until the last write began this many milliseconds ago.
     Age(u64),
-    /// Waits for the first pass in which A has asked the other replicas about a tombstone.
-    TombstonePass,
+    /// Waits until all replicas have purged a tombstone.
+    Purged,
 }
 
 /// The cluster of a script.
@@ -271,13 +271,7 @@ impl Stage {
                 self.until_connected();
             }
             Step::Wait(ms) => self.cluster.run_for(ms),
-            Step::TombstonePass => {
-                let leader = self.node(Role::A);
-                self.until("a pass has found a tombstone", |cluster| {
-                    let service = cluster.hosts[leader].service().expect("A runs");
-                    service.coordinator.metrics.repair.tombstones_waiting.get() > 0 || cluster.purged() > 0
-                });
-            }
+            Step::Purged => self.until("a tombstone is purged", |cluster| cluster.purged() > 0),
             Step::Age(ms) => {
                 let write = self.cluster.recorder.ops().into_iter().rfind(|op| !op.is_read());
                 let at = write.expect("the script has written").began_ms + ms;

@@ -146,6 +146,7 @@ fn operation(operation: proto::Operation) {
             assert!(dead.0.records.iter().all(is_record));
             again!(HoldDead, dead);
         }
+        Some(Asked::JudgeDead(dead, _)) => again!(JudgeDead, dead),
         Some(Asked::PurgeDead(dead, _)) => again!(PurgeDead, dead),
         Some(Asked::RunRepair(run, _)) => again!(RunRepair, run),
         Some(Asked::Workers(ask, _)) => again!(Workers, ask),

@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -216,12 +216,15 @@ pub mod operation {
         /// Asks what the answering node's background jobs do. If the text is not empty, this kind of work is begun first.
         #[prost(string, tag = "23")]
         Workers(::prost::alloc::string::String),
-        /// Asks which of these records the answering node holds exactly like this, on stable storage.
+        /// Asks which of these records the answering node holds exactly like this, on stable storage. Only nodes below level 14 ask this.
         #[prost(message, tag = "30")]
         HoldDead(super::DeadRecords),
         /// Deletes these records, if they are still the same.
         #[prost(message, tag = "31")]
         PurgeDead(super::DeadRecords),
+        /// From level 14 on: asks whether the answering node agrees that these records are purged.
+        #[prost(message, tag = "34")]
+        JudgeDead(super::DeadRecords),
         /// The questions of `cas` keyspaces, from level 5 on. `src/rpc/messages/cas.rs` says how they are encoded.
         #[prost(bytes, tag = "40")]
         Prepare(::prost::bytes::Bytes),
@@ -492,6 +495,9 @@ pub struct DeadRecord {
     pub suffix: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub digest: ::prost::bytes::Bytes,
+    /// The time of its entry in the sender's index of dead records, in milliseconds since 1970. 0 below level 14.
+    #[prost(uint64, tag = "3")]
+    pub listed_at_ms: u64,
 }
 /// Starts a repair run on the answering node: it compares its trees with those of its peers with a higher node
 /// id. Returns the progress. Later calls with the same run only return the progress. The run ends when nobody
@@ -641,7 +647,7 @@ pub mod answer {
         Disk(super::DiskReport),
         #[prost(message, tag = "23")]
         Workers(super::OwnWorkers),
-        /// A bit for each record, set if it is held.
+        /// For `hold_dead`, a bit for each record, set if it is held. For `judge_dead`, see src/rpc/messages/tombstones.rs.
         #[prost(bytes, tag = "30")]
         HeldDead(::prost::bytes::Bytes),
         /// How many records were deleted.

@@ -11,7 +11,7 @@ use super::maps::Maps;
 use crate::api::feed::{Marks, SiteStatus};
 use crate::node::peers::links::Links;
 use crate::rpc::messages::feed::SiteMarks;
-use crate::tombstone::due::Mirrored;
+use crate::tombstone::probation::Mirrored;
 use crate::types::ids::KeyspaceId;
 use crate::types::time::{WallMs, millis};
 
@@ -80,10 +80,14 @@ impl KnownMarks {
     /// The time up to which all other sites have the writes of this keyspace.
     pub fn mirrored(&self, keyspace: KeyspaceId) -> Mirrored {
         let map = self.maps.current();
-        let Some(sites) = map.modes.sites.get(&keyspace) else { return Mirrored::NoSites };
+        let Some(sites) = map.modes.sites.get(&keyspace) else { return Mirrored::default() };
         let marks = self.merge(SiteMarks::default());
         let least = sites.keys().map(|link| marks.0.get(link).and_then(|marks| marks.sent)).min().flatten();
-        Mirrored::Until { mark: least.unwrap_or_default(), skew: self.skew }
+        Mirrored {
+            links: sites.keys().copied().collect(),
+            mark: Some(least.unwrap_or_default()),
+            skew: self.skew,
+        }
     }
 
     /// All sites of all keyspaces.

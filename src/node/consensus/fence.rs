@@ -15,12 +15,17 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 impl Consensus {
     /// Ends all rounds that the members have begun or heard of. Returns the members for which that has worked.
     pub async fn fence(&self) -> BTreeSet<NodeId> {
+        self.fence_and_mark().await.0
+    }
+
+    /// Does the same as [`Consensus::fence`], and also returns the number that the marks of those members have reached.
+    pub async fn fence_and_mark(&self) -> (BTreeSet<NodeId>, BallotNumber) {
         let members: Vec<NodeId> =
             self.maps.current().layout.members.iter().map(|member| member.id).collect();
         let seen = self.raise_marks(&members, BallotNumber::default()).await;
         let greatest = seen.values().max().copied().unwrap_or_default();
         let answered: Vec<NodeId> = seen.into_keys().collect();
-        self.raise_marks(&answered, greatest).await.into_keys().collect()
+        (self.raise_marks(&answered, greatest).await.into_keys().collect(), greatest)
     }
 
     /// Returns the nodes whose mark is at least `number` now, each with the greatest number that it has seen.

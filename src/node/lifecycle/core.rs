@@ -209,26 +209,17 @@ impl Core {
     }
 
     /// The job that purges tombstones, and a view of the tombstones that are due.
-    pub fn reaper(
-        &self,
-        grace: Duration,
-        sites: Arc<KnownMarks>,
-    ) -> (Reaper, watch::Receiver<DueTombstones>) {
-        let parts = tombstones::ReaperParts {
-            sites,
-            consensus: self.consensus.clone(),
+    pub fn reaper(&self, sites: Arc<KnownMarks>) -> (Reaper, watch::Receiver<DueTombstones>) {
+        let times = self.committer.probations().lock().times();
+        Reaper::new(tombstones::parts::ReaperParts {
             me: self.me.node,
-            map: self.maps.watch(),
             committer: self.committer.clone(),
-            links: self.links.clone(),
-            refill: self.refill.clone(),
+            consensus: self.consensus.clone(),
+            sites,
             admission: self.admission.clone(),
             clock: self.clock(),
-            metrics: self.metrics.clone(),
-            message_age: self.message_age,
-            mode: self.env.commit,
-        };
-        Reaper::new(parts, grace)
+            times,
+        })
     }
 
     /// The jobs that find and heal damaged records.

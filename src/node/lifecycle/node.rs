@@ -226,7 +226,7 @@ impl Node {
             &core.links,
             Duration::from_millis(config.clock.max_skew_ms),
         ));
-        let (reaper, due_tombstones) = core.reaper(grace, sites.clone());
+        let (reaper, due_tombstones) = core.reaper(sites.clone());
         let disk = Arc::new(OwnDisk::new(core.committer.clone(), config.repair.transfer_rate_bytes));
         let census = core.census();
         let standing = Arc::new(OwnStanding {

@@ -26,6 +26,7 @@ use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Storage, schema};
 use crate::telemetry::metrics::Metrics;
+use crate::tombstone::probation::PurgeTimes;
 use crate::types::ids::Incarnation;
 use crate::version::hlc::{Hlc, Stamp};
 
@@ -58,6 +59,10 @@ pub(super) fn start_committer(
         refill,
         stamps: StampCache::new(config.storage.stamp_cache_bytes),
         durability,
+        purge_times: PurgeTimes {
+            grace: Duration::from_millis(config.repair.tombstone_grace_ms),
+            message_age: Duration::from_millis(config.repair.message_age_ms),
+        },
         clock,
         metrics: metrics.clone(),
         directory_level: env.directory_level(),

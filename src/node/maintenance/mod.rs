@@ -8,7 +8,7 @@
 //! - [`request_ids`] deletes the remembered outcomes of old requests.
 //! - [`journals`] trims the journals of feeds.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
-//! - [`expiry`] deletes the items of DynamoDB tables whose TTL has ended.
+//! - [`expiry`] deletes the `cas` values and the items of DynamoDB tables whose TTL has ended.
 //! - [`transactions`] finishes the transactions of dead nodes.
 //! - [`census`] estimates how many live and dead rows each keyspace has.
 //!
@@ -32,7 +32,6 @@
 //! A damaged block of a table becomes a *lost range*, in which reads fail (`src/storage/upkeep.rs`). `src/node/maintenance/lost.rs` asks the
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
-pub mod cas_purge;
 pub mod census;
 pub mod expiry;
 pub mod indexes;

@@ -263,6 +263,7 @@ impl Peers {
             Asked::Salvage(request, reply) => self.source.salvage(from.owners, request, reply),
             Asked::Copies(request, reply) => reply.send(replica.copies(&request)),
             Asked::HoldDead(request, reply) => replica.hold_dead(from, request, reply),
+            Asked::JudgeDead(request, reply) => replica.judge_dead(from, request, reply),
             Asked::PurgeDead(request, reply) => replica.purge_dead(from, request, reply),
             Asked::Hints(reply) => reply.send(replica.hints.kept()),
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),

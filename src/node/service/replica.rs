@@ -16,12 +16,11 @@ use crate::node::antientropy::own::OwnTrees;
 use crate::node::cluster::ownership::{Role, check_layout, check_tree};
 use crate::node::hinted::Hints;
 use crate::node::host::tasks::spawn_boxed;
-use crate::node::maintenance::tombstones::held;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::copies::copies;
 use crate::node::store::Committer;
 use crate::node::store::disks::has_room_for;
-use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::job::{Incoming, Job, Origin, Purge};
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
 use crate::quorum::inquiry;
@@ -39,14 +38,15 @@ use crate::rpc::messages::owners::{AskCopies, Copies};
 use crate::rpc::messages::records::{
     Fetch, FetchAnswer, FetchPage, FetchReason, FindRequest, PageAnswer, Store, StoreAnswer, StoreReason,
 };
-use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, PurgeDead};
+use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, JudgeDead, PurgeDead};
 use crate::rpc::messages::{PeerRefusal, PeerRequest, Reason, Reply};
 use crate::rpc::service::Sender;
 use crate::storage::Storage;
 use crate::storage::schema::{self, StoredKey};
 use crate::telemetry::metrics::Metrics;
+use crate::tombstone::reap::Verdict;
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::TreeId;
+use crate::types::ids::{MapVersion, TreeId};
 use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
@@ -523,8 +523,25 @@ impl Replica {
         }
         let committer = self.committer.clone();
         spawn_boxed(async move {
-            let held = held(&committer, request.0.records).await;
-            reply.finish(held.map_err(PeerRefusal::of_job));
+            let held = |verdicts: Vec<Verdict>| {
+                (0..verdicts.len()).filter(|at| verdicts[*at] != Verdict::Lacks).collect()
+            };
+            let verdicts = committer.holds(request.0.records.into(), MapVersion(0)).await;
+            reply.finish(verdicts.map(held).map_err(PeerRefusal::of_job));
+        });
+    }
+
+    /// Says to which purges this node agrees.
+    pub fn judge_dead(&self, from: &Sender, JudgeDead(dead): JudgeDead, reply: Reply<JudgeDead>) {
+        if let Err(refusal) = self.check_dead(from, &dead) {
+            return reply.refuse(refusal);
+        }
+        let committer = self.committer.clone();
+        let epoch = from.owners.map_or(MapVersion(0), |owners| owners.epoch);
+        spawn_boxed(async move {
+            reply.finish(
+                committer.judge(dead.tree, dead.records.into(), epoch).await.map_err(PeerRefusal::of_job),
+            );
         });
     }
 
@@ -537,7 +554,9 @@ impl Replica {
         let tree = request.0.tree;
         let condition = from.owners.map(|owners| Condition::MayPurge(tree, owners.last_added));
         spawn_boxed(async move {
-            reply.finish(committer.purge(request.0.records, condition).await.map_err(PeerRefusal::of_job));
+            reply.finish(
+                committer.purge(Purge::of(request.0.records), condition).await.map_err(PeerRefusal::of_job),
+            );
         });
     }
 }

@@ -25,6 +25,7 @@ use crate::ring::transition::stake::Refusal;
 use crate::rpc::messages::{PeerRefusal, VoteReply};
 use crate::storage::span::Span;
 use crate::storage::{Batch, PreparedTable, Write, schema};
+use crate::tombstone::dead_index::DeadEntry;
 use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
 use crate::types::ids::{KeyspaceId, MapVersion, PartitionId, RequestId, TreeId};
@@ -85,7 +86,7 @@ pub enum Job {
     Tend(bool, Done<Health>),
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
     /// how many were deleted.
-    Purge(Vec<DeadRecord>, Done<usize>),
+    Purge(Purge, Done<usize>),
     /// Delete about this many old outcomes of requests. The result says whether there were any.
     Forget(usize, Done<bool>),
     /// Set a record aside if it is damaged. The result says whether it is.
@@ -102,6 +103,20 @@ pub enum Job {
     /// Carry out the job if the condition holds when its turn comes. Otherwise its result is [`Cause::OwnersChanged`] if
     /// the asking node has an older cluster map, and [`Cause::NotServing`] if this node can't do the job now.
     If(Condition, Box<Job>),
+}
+
+/// What a purge deletes.
+pub struct Purge {
+    /// Each goes with its entry in the index of dead records.
+    pub records: Vec<DeadRecord>,
+    /// Further entries of that index, which no record needed when they were read.
+    pub stale: Vec<DeadEntry>,
+}
+
+impl Purge {
+    pub fn of(records: Vec<DeadRecord>) -> Purge {
+        Purge { records, stale: Vec::new() }
+    }
 }
 
 /// The result of an attempt to restore a damaged record.
@@ -322,7 +337,7 @@ pub fn check(job: &Job) {
             "a record is stored without its Merkle tree"
         ),
         Job::Purge(doomed, _) => assert!(
-            doomed.iter().all(|doomed| is_record(&doomed.storage_key)),
+            doomed.records.iter().all(|doomed| is_record(&doomed.storage_key)),
             "the purge of tombstones deletes something that is no record"
         ),
         Job::Mint(Mint { storage_key, .. }, ..) | Job::Offer(OfferedWrite { storage_key, .. }, _) => {

@@ -24,6 +24,7 @@
 //! - [`partition_copies`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
 //! - [`warm_up`] fills the stamp cache after a start, unless [`stamp_file`] has kept it.
+//! - `purge.rs` lists dead records, and deletes them for good.
 //! - [`drops`] removes whole trees.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`blind`] corrects the Merkle trees after writes that have read nothing.
@@ -62,6 +63,7 @@ mod page_table;
 pub mod partition_copies;
 mod prefetch;
 mod prefetched;
+mod purge;
 mod queues;
 mod readers;
 pub mod reads;
@@ -87,7 +89,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use self::commit_thread::CommitThread;
-use self::job::{Done, Incoming, Job, check};
+use self::job::{Done, Incoming, Job, Purge, check};
 use self::open_puts::OpenPuts;
 use self::prefetch::Prefetcher;
 use self::prefetched::Prefetched;
@@ -106,7 +108,6 @@ use crate::replica::mint::Minter;
 use crate::replica::partition_copies::Condition;
 use crate::replica::refill::Refill;
 use crate::storage::{Batch, Storage};
-use crate::tombstone::due::DeadRecord;
 use crate::types::error::Cause;
 use crate::types::limits::COMMIT_GROUP;
 use crate::types::time::Mono;
@@ -245,7 +246,7 @@ impl Committer {
 
     /// Deletes the given dead records, except those that have changed since, if the condition still holds. Returns how
     /// many were deleted.
-    pub async fn purge(&self, doomed: Vec<DeadRecord>, condition: Option<Condition>) -> Result<usize, Cause> {
+    pub async fn purge(&self, doomed: Purge, condition: Option<Condition>) -> Result<usize, Cause> {
         self.ask(|done| {
             let job = Job::Purge(doomed, done);
             match condition {

@@ -82,13 +82,15 @@ impl Writer {
         let mut stored = Vec::new();
         if !self.has_index(page) {
             self.list_page(page)?;
-            self.write(&self.announce(page, &table))?;
+            let changes = changes_of(page, &table);
+            self.write(&self.announce(&changes))?;
             // The storage would sync too, but then others would wait longer for the forest.
             self.storage.sync().map_err(|error| self.in_doubt(&error))?;
             let mut forest = self.forest.lock();
             let keys = page.records.iter().map(|incoming| &incoming.storage_key[..]);
             let added = self.dead_spans.writing(keys, || self.storage.add_table(table.file));
             if let Some(hidden) = added.map_err(|error| self.in_doubt(&error))? {
+                self.after_listed(&changes);
                 for (position, change) in table.records {
                     let key = &page.records[position].storage_key;
                     if hidden.binary_search(key).is_err() {
@@ -103,20 +105,17 @@ impl Writer {
     }
 
     /// The marks and entries of invariant 1. They do no harm if their record does not come.
-    fn announce(&self, page: &IncomingPage, table: &PageTable) -> Batch {
+    fn announce(&self, changes: &[(&[u8], HashedChange)]) -> Batch {
         let forest = self.forest.lock();
         let mut batch = Batch::new();
         let mut last_region = None;
-        for (position, change) in &table.records {
-            let key = &page.records[*position].storage_key;
+        for (key, _) in changes {
             let region = schema::split_slot(key).map(|(_, _, slot)| Region::of_slot(slot));
             if std::mem::replace(&mut last_region, region) != region {
                 batch.writes.extend(forest.before_write(key));
             }
-            if let Some(since) = change.dead_since {
-                batch.put(schema::dead_key(since, key), Vec::new());
-            }
         }
+        self.list_dead(changes, &mut batch);
         batch
     }
 
@@ -124,4 +123,12 @@ impl Writer {
         self.fail(error.to_string());
         Cause::InDoubt(error.to_string())
     }
+}
+
+fn changes_of<'a>(page: &'a IncomingPage, table: &PageTable) -> Vec<(&'a [u8], HashedChange)> {
+    table
+        .records
+        .iter()
+        .map(|(position, change)| (&page.records[*position].storage_key[..], *change))
+        .collect()
 }

@@ -239,7 +239,9 @@ fn add_keys<'a>(
         Job::Apply(incoming, _) => keys.extend(for_copy(incoming)),
         Job::Accept(vote, _) => keys.push(whole(&vote.storage_key)),
         Job::Page(page, from, _) => keys.extend(next_turn(page, *from).iter().filter_map(for_copy)),
-        Job::Purge(doomed, _) => keys.extend(doomed.iter().map(|dead| whole(&dead.storage_key))),
+        Job::Purge(doomed, _) => {
+            keys.extend(doomed.records.iter().filter_map(|dead| for_lww(&dead.storage_key)))
+        }
         Job::Build(step, _) => keys.extend(step.storage_keys.iter().map(|key| whole(key))),
         Job::Write(batch, _) => {
             keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)).map(whole));

@@ -14,8 +14,9 @@ use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::Storage;
+use crate::tombstone::probation::PurgeTimes;
 use crate::types::ids::{Incarnation, NodeId};
-use crate::types::limits::CLOCK_SKEW_DEFAULT;
+use crate::types::limits::{CLOCK_SKEW_DEFAULT, MESSAGE_AGE_MAX, TOMBSTONE_GRACE_DEFAULT};
 use crate::types::policy::Durability;
 use crate::types::time::WallMs;
 use crate::version::hlc::{Hlc, Stamp};
@@ -35,6 +36,7 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         refill: Arc::default(),
         stamps: StampCache::new(1 << 20),
         durability: Durability::Always,
+        purge_times: PurgeTimes { grace: TOMBSTONE_GRACE_DEFAULT, message_age: MESSAGE_AGE_MAX },
         clock: Arc::new(SystemClock::default()),
         metrics: Arc::default(),
         directory_level: ReleaseLevel::NEWEST,

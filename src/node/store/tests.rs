@@ -7,6 +7,7 @@ mod groups;
 mod offers;
 mod outdated;
 mod page;
+mod purge;
 mod restart;
 mod shards;
 mod stamps;
@@ -277,13 +278,14 @@ fn an_old_hint_is_refused_once_something_was_purged() {
     };
     let value = || record_of(5, Payload::Value("v".into()));
     let tombstone = record_of(7, Payload::Tombstone);
-    let dead = DeadRecord { storage_key: storage_key(b"deleted"), digest: tombstone.digest() };
+    let dead =
+        DeadRecord { storage_key: storage_key(b"deleted"), digest: tombstone.digest(), listed_at: WallMs(0) };
     let written = Some(SystemClock::default().wall());
     let mut jobs = vec![
         apply(b"first", value(), written),
         apply(b"deleted", tombstone, None),
         apply(b"deleted", value(), written),
-        Job::Purge(vec![dead], Box::new(|purged| assert_eq!(purged, Ok(1)))),
+        Job::Purge(Purge::of(vec![dead]), Box::new(|purged| assert_eq!(purged, Ok(1)))),
         apply(b"deleted", value(), written),
         apply(b"deleted", value(), None),
     ];

@@ -33,11 +33,9 @@ use super::reserve::Share;
 use super::unsynced::Unsynced;
 use crate::antientropy::debts::Debt;
 use crate::antientropy::forest::Forest;
-use crate::canary::{self, Canary};
 use crate::node::host::env::Clock;
 use crate::replica::copied::Copied;
 use crate::replica::dead_walk::SharedSpans;
-use crate::replica::last_purge;
 use crate::replica::mint::{MintError, Minter};
 use crate::replica::open_offers::OpenOffers;
 use crate::replica::partition_copies::PartitionCopies;
@@ -46,18 +44,18 @@ use crate::replica::refill::Refill;
 use crate::replica::request_memory::{self, RequestMemory};
 use crate::replica::stamp_cache::StampCache;
 use crate::replica::stamp_ceilings::StampCeilings;
-use crate::replica::stored::{self, LoadError};
+use crate::replica::stored::LoadError;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
-use crate::storage::{Batch, Storage, StorageError, Write, schema};
+use crate::storage::{Batch, Storage, StorageError, Write};
 use crate::telemetry::metrics::Metrics;
-use crate::tombstone::due::DeadRecord;
+use crate::tombstone::all_probations::AllProbations;
+use crate::tombstone::probation::PurgeTimes;
 use crate::types::error::{Cause, Invalid};
 use crate::types::policy::Durability;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::Mono;
 use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
-use crate::version::record::Change;
 
 /// The parts that the writer uses.
 pub struct Parts {
@@ -77,6 +75,7 @@ pub struct Parts {
     pub stamps: StampCache,
     /// Whether writes are synced before they are acknowledged.
     pub durability: Durability,
+    pub purge_times: PurgeTimes,
     /// The clock of the node.
     pub clock: Arc<dyn Clock>,
     /// The metrics.
@@ -102,6 +101,7 @@ pub struct Writer {
     pub(super) stamps: Mutex<StampCache>,
     pub(super) ceilings: Mutex<StampCeilings>,
     pub(super) dead_spans: SharedSpans,
+    pub(super) probations: Mutex<AllProbations>,
     /// Wakes the task that does what the partition copies want.
     pub(super) copies_due: Notify,
     /// Records that can't be read and are not yet set aside.
@@ -181,6 +181,7 @@ impl Writer {
             refill,
             stamps,
             durability,
+            purge_times,
             clock,
             metrics,
             map,
@@ -199,6 +200,7 @@ impl Writer {
             refill,
             ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
             dead_spans: SharedSpans::default(),
+            probations: Mutex::new(AllProbations::new(purge_times)),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
             quarantine: Mutex::new(quarantine),
@@ -234,40 +236,6 @@ impl Writer {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// Deletes the given dead records with their index entries, except those that have changed since.
-    pub(super) fn purge(&self, doomed: &[DeadRecord]) -> Result<usize, Cause> {
-        let mut purged = 0;
-        for DeadRecord { storage_key, digest } in doomed {
-            let found = match stored::load(&*self.storage, storage_key) {
-                // A damaged record is not the one that was meant. The others can still be purged.
-                Err(LoadError::Damaged(_)) => {
-                    self.suspect(storage_key);
-                    continue;
-                }
-                found => found.map_err(|error| load_cause(&error))?,
-            };
-            let blind = canary::is_on(Canary::PurgedBlindly);
-            let Some(found) = found.filter(|found| blind || found.record.digest() == *digest) else {
-                continue;
-            };
-            let since = found.record.dead_since().or(blind.then_some(WallMs(0)));
-            let Some(since) = since else { continue };
-            assert!(blind || found.record.live(WallMs(u64::MAX)).is_empty(), "only dead records are purged");
-            if purged == 0 {
-                let last = last_purge::before_purge(&*self.storage, self.clock.wall_range().latest);
-                self.write(&last)?;
-            }
-            let mut batch = Batch::new();
-            batch.delete(storage_key.clone());
-            batch.delete(schema::dead_key(since, storage_key));
-            let before = Some(found.record.digest());
-            let change = Change { before, after: None, dead_since: None };
-            self.write_record(storage_key, &mut batch, Some(change))?;
-            purged += 1;
-        }
-        Ok(purged)
-    }
-
     /// Writes a batch that has these records in it, in this order, and updates their Merkle trees. No feed hears of them.
     /// Each record that is written blindly must have one of the `debts`.
     pub(super) fn write_unlisted(
@@ -286,12 +254,9 @@ impl Writer {
         );
         let mut forest = attempt::lock(&self.forest).map_err(storage_cause)?;
         let announced = forest.before_writes(records, &debts, batch);
-        for (storage_key, change) in records {
-            if let Some(since) = change.dead_since {
-                batch.put(schema::dead_key(since, storage_key), Vec::new());
-            }
-        }
+        self.list_dead(records, batch);
         self.write(batch)?;
+        self.after_listed(records);
         let now = self.clock.mono();
         for (storage_key, change) in records {
             forest.written(now, storage_key, *change);

@@ -13,7 +13,7 @@ use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply, VoteReply
 use super::records::{self, Fetch, FetchPage, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
-use super::tombstones::{self, HoldDead, PurgeDead};
+use super::tombstones::{self, HoldDead, JudgeDead, PurgeDead};
 use super::top::AskTop;
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
@@ -42,6 +42,7 @@ pub enum Asked {
     Salvage(Salvage, Reply<Salvage>),
     Copies(AskCopies, Reply<AskCopies>),
     HoldDead(HoldDead, Reply<HoldDead>),
+    JudgeDead(JudgeDead, Reply<JudgeDead>),
     PurgeDead(PurgeDead, Reply<PurgeDead>),
     Hints(Reply<AskHints>),
     RunRepair(RunRepair, Reply<RunRepair>),
@@ -155,6 +156,9 @@ impl Asked {
             operation::Kind::AskCopies(asked) => accept(AskCopies::read(asked), slot, Asked::Copies),
             operation::Kind::HoldDead(dead) => {
                 accept(tombstones::read(keyspace, dead).map(HoldDead), slot, Asked::HoldDead)
+            }
+            operation::Kind::JudgeDead(dead) => {
+                accept(tombstones::read(keyspace, dead).map(JudgeDead), slot, Asked::JudgeDead)
             }
             operation::Kind::PurgeDead(dead) => {
                 accept(tombstones::read(keyspace, dead).map(PurgeDead), slot, Asked::PurgeDead)

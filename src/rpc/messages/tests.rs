@@ -17,7 +17,7 @@ use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, Sent, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
 use super::records::{FetchPage, PageAnswer};
 use super::status::{AskHints, AskStanding, AskWorkers, RunRepair, Standing};
-use super::tombstones::{DeadRecords, HoldDead, PurgeDead};
+use super::tombstones::{DeadRecords, HoldDead, JudgeDead, PurgeDead};
 use super::transfer::{TransferRecords, Transferred};
 use super::trees::{
     CompareLists, CompareNodes, CompareRoots, FetchRecords, RootVerdict, RootsCompared, TreeRoot,
@@ -41,6 +41,7 @@ use crate::storage::schema;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::{DeadRecord, DueTombstones};
+use crate::tombstone::reap::Verdict;
 use crate::types::disk::DiskSpace;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{
@@ -222,9 +223,12 @@ fn requests_of_transfers_arrive() {
 #[test]
 fn requests_about_dead_records_arrive() {
     let storage_key = schema::record_key(TREE.partition, TREE.keyspace, &key());
-    let doomed = DeadRecord { storage_key, digest: Digest([1; 16]) };
+    let doomed = DeadRecord { storage_key, digest: Digest([1; 16]), listed_at: WallMs(7) };
     let dead = DeadRecords { tree: TREE, records: vec![doomed; 10] };
     assert_travels!(HoldDead, HoldDead(dead.clone()), BTreeSet::from([0, 8, 9]));
+    let verdicts = [Verdict::Lacks, Verdict::Late, Verdict::Agrees, Verdict::Voted, Verdict::Lacks].repeat(2);
+    assert_travels!(JudgeDead, JudgeDead(dead.clone()), Some(verdicts.clone()));
+    assert_travels!(JudgeDead, JudgeDead(dead.clone()), None::<Vec<Verdict>>);
     assert_travels!(PurgeDead, PurgeDead(dead), 4);
 }
 

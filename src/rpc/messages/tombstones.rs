@@ -1,5 +1,5 @@
-//! Peer requests about dead records (see `src/tombstone/mod.rs`): one asks which of them a node has, the other
-//! asks the node to purge them.
+//! Peer requests about dead records (see `src/tombstone/mod.rs`): a leader asks whether a node agrees
+//! to their purge, and then asks it to purge them.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,10 @@ use super::records::partition;
 use crate::proto::{self, answer, operation};
 use crate::storage::schema;
 use crate::tombstone::due::DeadRecord;
+use crate::tombstone::reap::Verdict;
 use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::limits::REAP_RECORDS;
+use crate::types::time::WallMs;
 use crate::version::record::Digest;
 
 /// Some dead records of one tree.
@@ -32,7 +34,11 @@ pub(super) fn read(keyspace: KeyspaceId, dead: proto::DeadRecords) -> Result<Dea
     let record = |record: &proto::DeadRecord| {
         schema::split_suffix(&record.suffix)?;
         let digest = <[u8; 16]>::try_from(&record.digest[..]).ok()?;
-        Some(DeadRecord { storage_key: [&prefix[..], &record.suffix].concat(), digest: Digest(digest) })
+        Some(DeadRecord {
+            storage_key: [&prefix[..], &record.suffix].concat(),
+            digest: Digest(digest),
+            listed_at: WallMs(record.listed_at_ms),
+        })
     };
     let records: Option<Vec<DeadRecord>> = dead.records.iter().map(record).collect();
     let records = records.ok_or_else(|| bad("has one that is not a valid key and digest".into()))?;
@@ -45,7 +51,11 @@ impl DeadRecords {
         let record = |doomed: &DeadRecord| {
             let suffix = doomed.storage_key.strip_prefix(&prefix[..]);
             let suffix = suffix.expect("the records of a request are of one tree");
-            proto::DeadRecord { suffix: suffix.to_vec().into(), digest: doomed.digest.0.to_vec().into() }
+            proto::DeadRecord {
+                suffix: suffix.to_vec().into(),
+                digest: doomed.digest.0.to_vec().into(),
+                listed_at_ms: doomed.listed_at.0,
+            }
         };
         assert!(self.records.len() <= REAP_RECORDS, "every node refuses a request about so many records");
         proto::DeadRecords {
@@ -55,7 +65,45 @@ impl DeadRecords {
     }
 }
 
-/// Asks which of these records a node has in exactly the same state, on stable storage.
+/// Asks whether a node agrees that these records are purged. It needs level 14.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JudgeDead(pub DeadRecords);
+
+/// The answer has one byte for each record: the position of its verdict in this list.
+const VERDICTS: [Verdict; 4] = [Verdict::Lacks, Verdict::Late, Verdict::Agrees, Verdict::Voted];
+
+impl PeerRequest for JudgeDead {
+    /// `None` if none of the node's probations covers the records yet. That answer has no bytes.
+    type Answer = Option<Vec<Verdict>>;
+    /// The number of records in the request.
+    type Context = usize;
+
+    fn context(&self) -> usize {
+        self.0.records.len()
+    }
+
+    fn into_wire(self) -> proto::Operation {
+        on_keyspace(self.0.tree.keyspace, operation::Kind::JudgeDead(self.0.into_wire()))
+    }
+
+    fn write_answer(_: usize, verdicts: Option<Vec<Verdict>>) -> answer::Kind {
+        answer::Kind::HeldDead(verdicts.into_iter().flatten().map(|verdict| verdict as u8).collect())
+    }
+
+    fn read_answer(count: usize, answer: answer::Kind) -> Option<Option<Vec<Verdict>>> {
+        match answer {
+            answer::Kind::HeldDead(bytes) if bytes.is_empty() => Some(None),
+            answer::Kind::HeldDead(bytes) if bytes.len() == count => bytes
+                .iter()
+                .map(|byte| VERDICTS.get(usize::from(*byte)).copied())
+                .collect::<Option<_>>()
+                .map(Some),
+            _ => None,
+        }
+    }
+}
+
+/// Asks which of these records a node has in exactly the same state, on stable storage. Only leaders below level 14 send it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldDead(pub DeadRecords);
 

@@ -369,6 +369,7 @@ fn operations() -> proto::Operations {
         records: vec![proto::DeadRecord {
             suffix: schema::record_suffix(&Key::new(&b"k"[..], &b"s"[..]).expect("valid")).into(),
             digest: Bytes::from_static(&[7; 16]),
+            listed_at_ms: 0,
         }],
     };
     let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };

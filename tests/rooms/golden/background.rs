@@ -1,5 +1,4 @@
-//! The words of the scripts for the machines of background jobs: hints, anti-entropy, healing, scrubbing, and the
-//! purge of tombstones.
+//! The words of the scripts for the machines of background jobs: hints, anti-entropy, healing and scrubbing.
 
 use super::*;
 
@@ -161,51 +160,6 @@ fn scrub_effect(effect: &pace::Effect) -> String {
         }
         pace::Effect::Passed => "passed".into(),
         pace::Effect::Rest(time) => format!("rest {time:?}"),
-    }
-}
-
-fn numbers(text: &str) -> BTreeSet<usize> {
-    text.split(',').filter(|t| !t.is_empty()).map(|t| t.parse().expect("a number")).collect()
-}
-
-pub fn reap(words: &[&str]) -> Box<dyn Scripted> {
-    let o = options(words);
-    let records: usize = o["records"].parse().expect("a number");
-    // Without the option `ripe`, all records may be purged.
-    let ripe = o.get("ripe").map_or((0..records).collect(), |text| numbers(text));
-    Script::boxed(
-        reap_event,
-        reap_effect,
-        Reap::new(records, ripe, nodes(o.get("others").map_or("", String::as_str))),
-    )
-}
-
-fn reap_event(words: &[&str]) -> reap::Event {
-    match words {
-        ["start"] => reap::Event::Start,
-        ["holds", from] => reap::Event::Holds(node(from), BTreeSet::new()),
-        ["holds", from, which] => reap::Event::Holds(node(from), numbers(which)),
-        ["taken", from] => reap::Event::Taken(node(from)),
-        ["purged", from] => reap::Event::Purged(node(from)),
-        ["failed", from] => reap::Event::Failed(node(from)),
-        ["purged-own", count] => reap::Event::PurgedOwn(count.parse().expect("a number")),
-        other => panic!("no event of a collection: {other:?}"),
-    }
-}
-
-fn reap_effect(effect: &reap::Effect) -> String {
-    let list = |all: &BTreeSet<usize>| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    match effect {
-        reap::Effect::Ask(to) => format!("ask {}", name(*to)),
-        reap::Effect::Push(to, which) => format!("push {} {}", name(*to), list(which)),
-        reap::Effect::Purge(to, which) => format!("purge {} {}", name(*to), list(which)),
-        reap::Effect::PurgeOwn(which) => format!("purge-own {}", list(which)),
-        reap::Effect::Finish { purged, confirmed, waits_for } => {
-            let waits: Vec<String> = waits_for.iter().map(|node| name(*node)).collect();
-            let waits = waits.join(",");
-            let confirmed = list(confirmed);
-            format!("finish purged={purged} confirmed={confirmed} waits-for={waits}")
-        }
     }
 }
 

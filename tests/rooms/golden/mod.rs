@@ -17,6 +17,7 @@ mod feed;
 mod founding;
 mod lease;
 mod owners;
+mod purge;
 mod query;
 mod quorum;
 mod range;
@@ -45,7 +46,6 @@ use quoral::quorum::{forward, inquiry, put, read, recall};
 use quoral::replica::heal::{self, Heal};
 use quoral::replica::pace::{self, Pace};
 use quoral::replica::scrub::Position;
-use quoral::tombstone::reap::{self, Reap};
 use quoral::types::error::{Applied, Cause, Failure};
 use quoral::types::ids::{KeyspaceId, LayoutVersion, NodeId, PartitionId, TreeId};
 use quoral::types::policy::Conflicts;
@@ -147,7 +147,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 36] = [
+const MACHINES: [(&str, Begin); 37] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -164,7 +164,8 @@ const MACHINES: [(&str, Begin); 36] = [
     ("heal", background::heal),
     ("range", range::range),
     ("scrub", background::scrub),
-    ("reap", background::reap),
+    ("probation", purge::probation),
+    ("reap", purge::reap),
     ("partition-copy", owners::partition_copy),
     ("partition", owners::partition),
     ("transfers", rebalance::transfers),

@@ -1,5 +1,5 @@
 //! The words of the scripts for sites. All times are in milliseconds. `a=v7` is a version of the key `a`, `a=d7` is a tombstone, and
-//! `a=none` was purged. `sites` has no machine: it asks the functions that decide about imports, purges, links and comparisons.
+//! `a=none` was purged. `sites` has no machine: it asks the functions that decide about imports, links and comparisons.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quoral::feed::linking::{SiteView, check_link, check_new_link, check_shared, have_met};
 use quoral::feed::mirror::{Effect, Event, Mirror, Page, Side, time_for_import};
-use quoral::tombstone::due::{Confirmed, DeadRecord, Mirrored};
 use quoral::types::ids::LinkId;
 use quoral::types::key::Key;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::codec::{decode_record, encode_record};
-use quoral::version::record::{Digest, Payload, Record};
+use quoral::version::record::{Payload, Record};
 
 use super::{Script, Scripted, node, options};
 
@@ -77,12 +76,11 @@ fn effect(effect: &Effect) -> String {
 struct Decisions {
     age: Duration,
     skew: Duration,
-    confirmed: Confirmed,
 }
 
 pub fn sites(plan: &[&str]) -> Box<dyn Scripted> {
     let [age, skew] = ["age", "skew"].map(|name| Duration::from_millis(number(plan, name).unwrap_or(0)));
-    Box::new(Decisions { age, skew, confirmed: Confirmed::default() })
+    Box::new(Decisions { age, skew })
 }
 
 /// `eu/n1/us=7` is the site `eu`, which has the node n1, and lists `us` under the link 7.
@@ -95,18 +93,9 @@ fn view(text: &str) -> SiteView {
 
 impl Scripted for Decisions {
     fn feed(&mut self, _: Mono, words: &[&str]) -> Vec<String> {
-        let Decisions { age, skew, ref mut confirmed } = *self;
+        let Decisions { age, skew } = *self;
         let time = |name| WallMs(number(words, name).unwrap_or(0));
-        let now = Mono(time("now").0 * 1_000);
-        let mirrored = Mirrored::Until { mark: time("mark"), skew };
-        let dead = DeadRecord { storage_key: Vec::new(), digest: Digest([7; 16]) };
         let answer = match *words {
-            ["confirmed", ..] => {
-                confirmed.note(&dead, now, time("now"), mirrored);
-                return Vec::new();
-            }
-            ["pass", ..] if confirmed.ripe([&dead], now, age, mirrored).is_empty() => Ok("keep".into()),
-            ["pass", ..] => Ok("purge".into()),
             ["import", ..] => Ok(time_for_import(time("now"), time("read"), age, skew)
                 .map_or("refused".into(), |left| format!("store within {}", left.as_millis()))),
             ["add", filled, other, state] => {

@@ -5,6 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use quoral::proto::{self, change_sites_request::Change, sites_client::SitesClient};
+use quoral::types::time::WallMs;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -12,13 +13,14 @@ use super::checker::{MarkAudit, audit_marks, check_keys};
 use super::workload::{self, Fate, Ledger};
 use super::{KEYSPACES, NAMES, SITE_NODES, hosts_of, in_time, mirror, node_of};
 use crate::cas::run::{Played, Totals};
+use crate::check::state::g5_purged;
 use crate::cluster::{Cluster, Setup, Weather, mix};
 use crate::draw::one_of;
 use crate::keyspaces::channel;
 use crate::operator::Operator;
 use crate::upkeep::{Purge, Upkeep};
 
-/// A tombstone without sites would be purged after about six seconds.
+/// A tombstone without sites would be purged after about seven seconds.
 const UPKEEP: Upkeep = Upkeep {
     interval_ms: 1_500,
     window_ms: Some(600),
@@ -128,9 +130,7 @@ fn suffer(cluster: &mut Cluster, fault: Fault, duration_ms: u64) {
 }
 
 fn has_tombstones(cluster: &Cluster) -> bool {
-    cluster.hosts.iter().any(|host| {
-        host.service().is_none_or(|node| node.coordinator.metrics.repair.tombstones_waiting.get() > 0)
-    })
+    cluster.hosts.iter().any(|host| !g5_purged(host.id, &*host.storage, WallMs(u64::MAX)).is_empty())
 }
 
 /// Waits until the keys are right. They must still be right when the tombstones are purged.
@@ -142,8 +142,6 @@ fn recover(cluster: &mut Cluster, operator: &Operator, ledger: &Ledger) -> Resul
         }
         cluster.run_for(3_000);
     }
-    // The last tombstones are counted only after their grace, and their stamps may come from the clock that is ahead.
-    cluster.run_for(4_000 + cluster.setup.offsets.iter().max().expect("there are nodes"));
     while has_tombstones(cluster) {
         if cluster.now_ms() > deadline_ms {
             return Err("tombstones are not purged".into());

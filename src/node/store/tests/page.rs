@@ -12,6 +12,7 @@ use crate::replica::scan::{self, PageRequest};
 use crate::ring::release::ReleaseLevel;
 use crate::storage::lsm::BLOB_BYTES_MIN;
 use crate::storage::span::Span;
+use crate::tombstone::dead_index::DeadEntry;
 use crate::types::time::{Mono, WallMs};
 
 const TREE: TreeId = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
@@ -104,14 +105,8 @@ fn a_page_is_merged_with_what_is_there() {
     assert_eq!(position::load(&*storage), Ok(BTreeMap::from([(TREE, position)])));
     assert_eq!(writer.forest.lock().root(TREE), rebuilt(&storage, &writer));
     assert_eq!(writer.forest.lock().root(TREE).map(|(_, records)| records), Some(5));
-    let mut dead = Vec::new();
-    let range = (Bound::Included(&[schema::DEAD_TAG][..]), Bound::Excluded(&[schema::DEAD_TAG + 1][..]));
-    let visit = &mut |key: &[u8], _: &[u8]| {
-        dead.extend(schema::split_dead_key(key).map(|(since, key)| (since, key.to_vec())));
-        true
-    };
-    storage.scan(range.0, range.1, false, visit).expect("readable");
-    let expected = [(WallMs(6), storage_key("deleted there")), (WallMs(9), storage_key("deleted here"))];
+    let dead = BTreeSet::from_iter(purge::listed(&storage).into_iter().map(|entry| entry.storage_key));
+    let expected = BTreeSet::from(["deleted there", "deleted here"].map(storage_key));
     assert_eq!(dead, expected, "the tombstones can be found for their purge");
 }
 
@@ -256,10 +251,9 @@ fn a_table_takes_the_settled_records_of_new_keys_and_survives_a_crash_with_its_t
     assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
     assert_eq!(stored_record(&storage, "written meanwhile"), Some(record(4, false)));
     assert_eq!(stored_record(&storage, "young"), None);
-    assert_eq!(
-        storage.get(&schema::dead_key(WallMs(now + 60_000), &storage_key("expiring"))),
-        Ok(Some(Vec::new()))
-    );
+    let is_listed =
+        |entry: &DeadEntry| entry.storage_key == storage_key("expiring") && entry.listed_at.0 >= now + 60_000;
+    assert!(purge::listed(&storage).iter().any(is_listed));
     assert_eq!(writer.forest.lock().root(TREE), rebuilt(&storage, &writer));
     assert_eq!(writer.forest.lock().root(TREE).map(|(_, records)| records), Some(3));
 }

@@ -10,7 +10,7 @@ use super::{halted, map, rebuild};
 use crate::antientropy::forest::Forest;
 use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
-use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::job::{Incoming, Job, Origin, Purge};
 use crate::node::store::stamp_file::KEYS_MIN;
 use crate::node::store::writer::{Parts, Writer};
 use crate::node::store::{Committer, samples};
@@ -48,7 +48,11 @@ fn write(writer: &Writer, storage_key: Vec<u8>, stamp: u64) -> DeadRecord {
     let incoming =
         Incoming { storage_key, record, bytes, origin: Origin::Write, old_hint: None, entry: None };
     writer.apply(&incoming).expect("applied");
-    DeadRecord { digest: incoming.record.digest(), storage_key: incoming.storage_key }
+    DeadRecord {
+        digest: incoming.record.digest(),
+        storage_key: incoming.storage_key,
+        listed_at: Default::default(),
+    }
 }
 
 fn start(storage: Arc<dyn Storage>, number: u64) -> Committer {
@@ -152,7 +156,7 @@ proptest! {
             let Some(((number, is_purged), stamp)) = changes.next() else { return };
             let dead = write(&writer, key(TREE, number), stamp);
             if is_purged {
-                writer.write_group(&mut vec![Job::Purge(vec![dead], Box::new(drop))]).expect("not failed");
+                writer.write_group(&mut vec![Job::Purge(Purge::of(vec![dead]), Box::new(drop))]).expect("not failed");
             }
         };
         loop {

@@ -10,7 +10,7 @@ use super::{halted, jobs, map};
 use crate::antientropy::tree::{RecordFingerprint, Sum};
 use crate::node::host::env::CommitMode;
 use crate::node::host::tasks::Tasks;
-use crate::node::store::job::{Incoming, Job, Origin};
+use crate::node::store::job::{Incoming, Job, Origin, Purge};
 use crate::node::store::writer::Writer;
 use crate::node::store::{Committer, samples, warm_up};
 use crate::replica::apply::ApplyOutcome;
@@ -73,9 +73,12 @@ impl Node {
     }
 
     fn purge(&self) {
-        let dead =
-            self.record().map(|record| DeadRecord { storage_key: self.key.clone(), digest: record.digest() });
-        self.run(Job::Purge(Vec::from_iter(dead), Box::new(drop)));
+        let dead = self.record().map(|record| DeadRecord {
+            storage_key: self.key.clone(),
+            digest: record.digest(),
+            listed_at: Default::default(),
+        });
+        self.run(Job::Purge(Purge::of(Vec::from_iter(dead)), Box::new(drop)));
     }
 
     /// Empties the cache, as a restart does, and reads the storage for the warm-up. Returns what was read.

@@ -122,6 +122,10 @@ impl Cluster<'_> {
             self.settle_purge(self.replicas[node].ballot());
             return Some(());
         }
+        if kind == Kind::Purge && self.setup.counts_votes {
+            self.settle_purge(self.voted_for(node));
+            return Some(());
+        }
         if operation == Operation::Read
             && !self.setup.keeps(Rule::HeadStartOnlyWrites)
             && let Some(HeadStart { base: Some(base), .. }) = self.coordinator(node).machine.take_head_start()

@@ -50,7 +50,7 @@ impl Cluster<'_> {
         members(self.context.epochs[job.epoch].homes).all(holds) || !self.setup.keeps(Rule::PurgeNeedsAll)
     }
 
-    /// The first confirmation, and the wait after it (`src/tombstone/mod.rs`). The wait outlasts older copies that are on their way,
+    /// All replicas hold the tombstone, and wait for a probation (`src/tombstone/mod.rs`). The wait outlasts older copies that are on their way,
     /// the skew of the clocks, and the requests whose receipts the tombstone may have. Other rounds and all sent versions survive it.
     pub fn begin_purge(&mut self, node: usize) -> Option<()> {
         let tombstone =
@@ -69,6 +69,20 @@ impl Cluster<'_> {
         }
         self.keep(job);
         Some(())
+    }
+
+    /// The version of `node`, if a majority has voted for it.
+    pub fn voted_for(&self, node: usize) -> Option<CasBallot> {
+        let ballot = self.replicas[node].ballot()?;
+        let homes = self.context.epochs[self.replicas[node].epoch].homes;
+        let has_voted = |home: &usize| {
+            self.replicas[*home]
+                .copy
+                .version
+                .as_ref()
+                .is_some_and(|held| held.ballot == ballot && held.is_vote)
+        };
+        (2 * members(homes).filter(has_voted).count() > members(homes).count()).then_some(ballot)
     }
 
     pub fn settle_purge(&mut self, decided: Option<CasBallot>) {
@@ -96,7 +110,7 @@ impl Cluster<'_> {
         let homes = self.context.epochs[job.epoch].homes;
         let greatest = BallotNumber(0);
         match phase {
-            Phase::Delete if !self.is_confirmed(&job) => {}
+            Phase::Delete if !self.setup.counts_votes && !self.is_confirmed(&job) => {}
             Phase::Delete => self.keep(Job { phase, left: homes, greatest, ..job }),
             Phase::Copy => self.keep(Job { phase, left: homes & !(1 << job.node), greatest, ..job }),
             // The node of a fence visits itself at once.

@@ -304,6 +304,24 @@ fn a_purge_after_its_fence() {
 }
 
 #[test]
+fn a_purge_that_counts_votes() {
+    for fences_first in [false, true] {
+        assert_sound(Setup { counts_votes: true, fences_first, ..PURGE }, 500);
+    }
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn a_purge_that_counts_votes_meets_undecided_tombstones_and_lost_disks() {
+    let prefix = &[Run(0, &[0, 2]), Run(1, &[0, 1]), RunAhead(2), Submit(3)];
+    for setup in [UNDECIDED_PURGE, Setup { prefix, faults: &[(1, LostDisk)], ..PURGE }] {
+        for fences_first in [false, true] {
+            assert_sound(Setup { counts_votes: true, fences_first, ..setup }, 1_000);
+        }
+    }
+}
+
+#[test]
 fn a_purge_of_an_outbid_tombstone() {
     assert_sound(OUTBID_TOMBSTONE, 700);
 }

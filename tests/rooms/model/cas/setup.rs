@@ -139,6 +139,8 @@ pub struct Setup {
     pub full: &'static [usize],
     /// Whether a purge sets its fence before its read, in one step, rather than after it.
     pub fences_first: bool,
+    /// Whether a purge counts the votes that the replicas show, instead of a read. It then asks them nothing more before it deletes.
+    pub counts_votes: bool,
     pub without: Option<Rule>,
 }
 
@@ -157,6 +159,7 @@ pub const THREE_NODES: Setup = Setup {
     fast_clock: None,
     full: &[],
     fences_first: false,
+    counts_votes: false,
     without: None,
 };
 

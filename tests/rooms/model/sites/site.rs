@@ -5,14 +5,16 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::time::Duration;
 
-use quoral::tombstone::due::{Confirmed, DeadRecord, Mirrored};
-use quoral::types::ids::{ActorEpoch, Incarnation, LinkId, NodeId};
+use quoral::tombstone::probation::{Mirrored, Now, Probations};
+use quoral::types::ids::{ActorEpoch, Incarnation, LinkId, NodeId, PartitionId};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::codec::encode_record;
 use quoral::version::dvv::{Actor, Dot};
 use quoral::version::hlc::Stamp;
 use quoral::version::record::{LwwVersion, Payload, Record, Sibling};
+
+use super::Bug;
 
 /// A tick is longer than each of these times. So an import is too old after one, and a rest is over.
 pub const TICK_MS: u64 = 1_000;
@@ -57,7 +59,7 @@ pub struct Site {
     pub trimmed: u8,
     /// By the other site: the link, and the mark that a mirror has confirmed.
     pub links: BTreeMap<usize, (LinkId, WallMs)>,
-    pub confirmed: Confirmed,
+    pub probations: Probations,
     pub writes: u64,
     /// For the checks: everything that was ever stored here, merged.
     pub ever: Option<Stored>,
@@ -82,6 +84,9 @@ impl Site {
         let offered = self.values() | values(record);
         if merge(&mut self.record, record) {
             self.journal = (self.journal.0 + 1, self.wall);
+            if let Some(since) = self.record().and_then(Record::dead_since) {
+                self.probations.note(PartitionId(0), &[], since);
+            }
         }
         merge(&mut self.ever, record);
         self.gone |= offered & !self.values();
@@ -105,17 +110,24 @@ impl Site {
         });
     }
 
-    /// One pass of the purge, with a grace of one tick. No confirmation is forgotten at its end, which can only make a purge earlier.
-    pub fn pass(&mut self, counts_from_stamp: bool) {
-        let Some(record) = self.record() else { return };
-        let Some(since) = record.dead_since().filter(|since| *since < self.wall) else { return };
-        let dead = DeadRecord { storage_key: Vec::new(), digest: record.digest() };
-        let oldest = self.links.values().map(|(_, mark)| *mark).min();
-        let mirrored = oldest.map_or(Mirrored::NoSites, |mark| Mirrored::Until { mark, skew: SKEW });
-        let now = Mono(self.wall.0 * 1_000);
-        if self.confirmed.ripe([&dead], now, MESSAGE_AGE, mirrored).is_empty() {
-            self.confirmed.note(&dead, now, if counts_from_stamp { since } else { self.wall }, mirrored);
-        } else {
+    /// One pass of the purge, with a grace of one tick.
+    pub(super) fn pass(&mut self, bug: Option<Bug>) {
+        let Some(since) = self.record().and_then(Record::dead_since).filter(|since| *since < self.wall)
+        else {
+            return;
+        };
+        let mut mirrored = Mirrored {
+            links: Vec::new(),
+            mark: self.links.values().map(|(_, mark)| *mark).min(),
+            skew: SKEW,
+        };
+        if bug != Some(Bug::RestGoesOn) {
+            mirrored.links.extend(self.links.values().map(|(link, _)| *link));
+        }
+        let wall = if bug == Some(Bug::CountsFromStamp) { since } else { self.wall };
+        let now = Now { mono: Mono(self.wall.0 * 1_000), wall, cutoff: WallMs(self.wall.0 - 1) };
+        self.probations.advance(now, MESSAGE_AGE, &mirrored);
+        if self.probations.clears(PartitionId(0), &[], since) {
             self.record = None;
         }
     }

@@ -6,15 +6,14 @@ use bytes::Bytes;
 use quoral::feed::linking::{SiteView, check_link, check_new_link, check_shared};
 use quoral::feed::mirror::{Effect, Event, Mirror, Page, Side, time_for_import};
 use quoral::machine::Machine as _;
-use quoral::tombstone::due::Confirmed;
 use quoral::types::ids::{LinkId, NodeId};
 use quoral::types::key::Key;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::record::Payload;
 use quoral::version::restored::mirrored;
 
+use super::Setup;
 use super::site::{MESSAGE_AGE, SKEW, Site, TICK_MS};
-use super::{Bug, Setup};
 use crate::model::shared::Shared;
 
 /// The site at which a mirror runs, and the other one. If one runs at each end, the link has two.
@@ -122,7 +121,7 @@ impl State {
                 self.sites.iter_mut().for_each(|site| site.edit().wall.0 += TICK_MS);
                 self.mirrors.values_mut().map(Shared::edit).for_each(|mirror| mirror.stored = mirror.reached);
             }
-            Step::Pass(at) => self.sites[at].edit().pass(setup.bug == Some(Bug::CountsFromStamp)),
+            Step::Pass(at) => self.sites[at].edit().pass(setup.bug),
             Step::Carry(way) => {
                 if let Some(import) = self.read_page(way)? {
                     self.arrive(setup, import);
@@ -141,7 +140,6 @@ impl State {
             Step::Trim(at) => self.sites[at].edit().trimmed = self.sites[at].journal.0,
             Step::Remove(at, other) => {
                 self.sites[at].edit().links.remove(&other)?;
-                self.sites[at].edit().confirmed = Confirmed::default();
             }
             Step::Erase(at) => {
                 let Site { wall, writes, .. } = *self.sites[at];
@@ -158,9 +156,6 @@ impl State {
         self.links += 1;
         for (at, other) in [(filled, empty), (empty, filled)] {
             self.sites[at].edit().links.insert(other, (LinkId(self.links), WallMs(0)));
-            if setup.bug != Some(Bug::RestGoesOn) {
-                self.sites[at].edit().confirmed = Confirmed::default();
-            }
             self.mirrors.remove(&(at, other));
             self.held
                 .iter_mut()

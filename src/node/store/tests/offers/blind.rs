@@ -129,8 +129,12 @@ impl World {
             }
             Step::Purge => {
                 let digest = self.record().expect("allowed").digest();
-                let dead = DeadRecord { storage_key: node.write.storage_key.to_vec(), digest };
-                assert_eq!(node.run(|done| Job::Purge(vec![dead], done)), Ok(1));
+                let dead = DeadRecord {
+                    storage_key: node.write.storage_key.to_vec(),
+                    digest,
+                    listed_at: Default::default(),
+                };
+                assert_eq!(node.run(|done| Job::Purge(Purge::of(vec![dead]), done)), Ok(1));
                 self.newest = None;
             }
             Step::ReadDebts => {

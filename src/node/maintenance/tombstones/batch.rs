@@ -1,0 +1,104 @@
+//! Works off some entries of one tree from the index of dead records: reads their records, and removes what may go.
+
+use std::sync::Arc;
+
+use super::fence::SharedFence;
+use super::leader::{Candidate, Leader, settle};
+use super::parts::ReaperParts;
+use crate::node::store::Committer;
+use crate::node::store::job::Purge;
+use crate::replica::stored;
+use crate::ring::layout::ClusterMap;
+use crate::storage::Storage;
+use crate::tombstone::all_probations::Outlasts;
+use crate::tombstone::dead_index::DeadEntry;
+use crate::tombstone::due::DeadRecord;
+use crate::tombstone::reap::Outcome;
+use crate::types::ids::TreeId;
+
+/// The entries of a batch, by what their records need. Those of records that must stay for now are left out.
+#[derive(Default)]
+struct Sorted {
+    /// The record is gone, has no time of death, or has a later entry.
+    stale: Vec<DeadEntry>,
+    /// The keys of `cas` values that the expiry has missed. Each must become a tombstone first (rule 12 of `src/quorum/cas/mod.rs`).
+    expired: Vec<Vec<u8>>,
+    candidates: Vec<Candidate>,
+}
+
+fn sort(committer: &Committer, storage: &dyn Storage, entries: &[DeadEntry], is_ledger: bool) -> Sorted {
+    let mut sorted = Sorted::default();
+    for entry @ DeadEntry { listed_at, storage_key } in entries {
+        // A damaged record must be healed first.
+        let found =
+            stored::load(storage, storage_key).inspect_err(|error| committer.suspect(storage_key, error));
+        let Ok(found) = found else { continue };
+        let is_due = |since| since <= *listed_at;
+        let Some(record) =
+            found.map(|found| found.record).filter(|record| record.dead_since().is_some_and(is_due))
+        else {
+            sorted.stale.push(entry.clone());
+            continue;
+        };
+        let version = record.cas().ok();
+        let answers_repeats = is_ledger || version.is_some_and(|version| version.receipts.pinned() > 0);
+        // An expired record of the ledger never becomes a tombstone. If it comes back, it only answers repeats for longer.
+        if version.is_some() && record.has_value() && !is_ledger {
+            sorted.expired.push(storage_key.clone());
+        } else if !answers_repeats
+            || committer.probations().lock().clears(storage_key, *listed_at, Outlasts::Repeats)
+        {
+            sorted.candidates.push(Candidate {
+                dead: DeadRecord {
+                    storage_key: storage_key.clone(),
+                    digest: record.digest(),
+                    listed_at: *listed_at,
+                },
+                ballot: version.map(|version| version.ballot.number),
+                bytes: record.payload_bytes(),
+            });
+        }
+    }
+    sorted
+}
+
+/// What came of a batch.
+pub(super) struct Worked {
+    /// How many entries have been dealt with.
+    pub done: usize,
+    pub outcome: Outcome,
+}
+
+pub(super) async fn work_off(
+    parts: &ReaperParts,
+    fence: &SharedFence,
+    map: &Arc<ClusterMap>,
+    tree: TreeId,
+    entries: Vec<DeadEntry>,
+    leads: bool,
+) -> Worked {
+    let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
+    let is_dropped = map.has_dropped(tree.keyspace);
+    let read = parts.committer.read_in_background(move |committer, storage| {
+        if is_dropped {
+            return Sorted { stale: entries.clone(), ..Sorted::default() };
+        }
+        sort(committer, storage, &entries, is_ledger)
+    });
+    let Sorted { stale, expired, candidates } = read.await;
+    let unlist = async {
+        let count = stale.len();
+        let is_done =
+            count == 0 || parts.committer.purge(Purge { records: Vec::new(), stale }, None).await.is_ok();
+        if is_done { count } else { 0 }
+    };
+    if !leads {
+        return Worked { done: unlist.await, outcome: Outcome::Purged(0) };
+    }
+    let expire = settle(parts, map, expired.iter().map(Vec::as_slice).collect());
+    let reap = Leader { parts, fence, map: map.clone(), tree, candidates }.run();
+    let (unlisted, expired, outcome) = tokio::join!(unlist, expire, reap);
+    let purged = if let Outcome::Purged(purged) = outcome { purged } else { 0 };
+    parts.consensus.acceptor.metrics.repair.tombstones_purged.inc_by(purged as u64);
+    Worked { done: unlisted + expired + purged, outcome }
+}

@@ -1,0 +1,52 @@
+//! Says what this node can do now about the dead records of a tree, without asking another node.
+
+use std::collections::BTreeSet;
+
+use super::parts::ReaperParts;
+use crate::canary::{self, Canary};
+use crate::ring::layout::ClusterMap;
+use crate::tombstone::all_probations::Outlasts;
+use crate::types::ids::{NodeId, TreeId};
+use crate::types::time::WallMs;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Duty {
+    /// The leader purges the records. Any other node only deletes the entries that its records don't need.
+    pub leads: bool,
+    /// The time up to which that can be done. `None` if the tree must wait.
+    pub until: Option<WallMs>,
+    pub waits_for: BTreeSet<NodeId>,
+}
+
+impl ReaperParts {
+    pub(super) fn duty(&self, map: &ClusterMap, tree: TreeId) -> Duty {
+        if map.has_dropped(tree.keyspace) {
+            return Duty { until: Some(WallMs(u64::MAX)), ..Duty::default() };
+        }
+        // Nothing is purged while requests need two lists of owners.
+        let Some(voters) = map.purge_voters(tree) else { return Duty::default() };
+        let is_whole = || {
+            !self.committer.refill().lacks(tree)
+                && self.committer.with_copies(|copies| copies.report(tree).is_complete)
+        };
+        let leads = voters.nodes.first() == Some(&self.me) && is_whole();
+        if canary::is_on(Canary::PurgedUnasked) {
+            return Duty { leads: true, until: Some(WallMs(u64::MAX)), ..Duty::default() };
+        }
+        let waits_for = BTreeSet::from_iter(voters.nodes.into_iter().filter(|node| !self.can_vote(*node)));
+        let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
+        let outlasts = if is_ledger { Outlasts::Repeats } else { Outlasts::Messages };
+        let until = if waits_for.is_empty() {
+            self.committer.probations().lock().cutoff(tree, outlasts)
+        } else {
+            None
+        };
+        Duty { leads, until, waits_for }
+    }
+
+    fn can_vote(&self, node: NodeId) -> bool {
+        let links = &self.consensus.links;
+        let has_probations = || links.release(node).is_some_and(|release| release.level.brings().probations);
+        node == self.me || (links.up(node).is_some() && !links.is_silent(node) && has_probations())
+    }
+}

@@ -1,0 +1,263 @@
+//! The job that purges dead records, by the rules of `src/tombstone/mod.rs`. A record is dead if it was deleted or has expired.
+//!
+//! The job follows the index of dead records (`src/tombstone/dead_index.rs`), page by page:
+//! 1. `duty.rs` says for each tree whether this node leads its purge, and whether it must wait. The entries of such a tree are
+//!    skipped, and no record is read or sent for them.
+//! 2. `batch.rs` reads the records of the other entries, and deletes the entries that no record needs.
+//! 3. `leader.rs` asks the voters about the dead records, and has them purged. `fence.rs` has what `cas` keyspaces need before that.
+//!
+//! A node that does not lead a tree looks at its entries only in a later pass, when the leader should have been there. Only the entries
+//! of renewals and of overwritten records are left then.
+
+mod batch;
+mod duty;
+mod fence;
+mod leader;
+pub mod parts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use self::batch::{Worked, work_off};
+use self::duty::Duty;
+use self::fence::SharedFence;
+use self::parts::ReaperParts;
+use crate::node::host::log_pace::LogPace;
+use crate::storage::StorageError;
+use crate::telemetry::workers::Work;
+use crate::tombstone::dead_index::{DeadEntry, DeadPage};
+use crate::tombstone::due::DueTombstones;
+use crate::tombstone::reap::Outcome;
+use crate::tombstone::walk::{Stride, Walk};
+use crate::types::backlog::Backlog;
+use crate::types::ids::{NodeId, TreeId};
+use crate::types::limits::{REAP_RECORDS, REAPS_AT_ONCE, SWEEP_REST_MAX};
+use crate::types::time::{WallMs, millis};
+
+/// How many passes begin while a probation lasts, unless many entries wait.
+const PASSES_PER_PROBATION: u32 = 4;
+
+/// What one pass has found.
+#[derive(Default)]
+struct Pass {
+    /// The trees that must wait for the next pass, by the answers of their voters. Each has the nodes that have failed.
+    held_up: BTreeMap<TreeId, BTreeSet<NodeId>>,
+    /// For the trees that others lead, how many records were still there.
+    unpurged: BTreeMap<TreeId, usize>,
+    due: DueTombstones,
+    /// The time of the oldest entry that `due` counts.
+    oldest: Option<WallMs>,
+}
+
+impl Pass {
+    fn leave(&mut self, entries: usize, oldest: WallMs, waits_for: &BTreeSet<NodeId>) {
+        if entries > 0 {
+            self.due.add(entries, waits_for);
+            self.oldest = Some(self.oldest.map_or(oldest, |known| known.min(oldest)));
+        }
+    }
+
+    /// Notes what came of a batch, of which `left` entries remain.
+    fn note(&mut self, batch: &Batch, left: usize, outcome: Outcome) {
+        let waits_for = match outcome {
+            Outcome::WaitsFor(node) => BTreeSet::from([node]),
+            Outcome::Purged(_) | Outcome::TooEarly => BTreeSet::new(),
+        };
+        let is_held_up = if batch.leads {
+            self.leave(left, batch.oldest, &waits_for);
+            !matches!(outcome, Outcome::Purged(_))
+        } else {
+            // So many records show that the leader is behind. The younger ones need not be read either.
+            let unpurged = self.unpurged.entry(batch.tree).or_default();
+            *unpurged += left;
+            *unpurged >= REAP_RECORDS
+        };
+        if is_held_up {
+            self.held_up.insert(batch.tree, waits_for);
+        }
+    }
+}
+
+/// Describes some entries of one tree.
+struct Batch {
+    tree: TreeId,
+    leads: bool,
+    entries: usize,
+    oldest: WallMs,
+}
+
+/// Purges the dead records of a node.
+pub struct Reaper {
+    parts: Arc<ReaperParts>,
+    fence: SharedFence,
+    walk: Walk,
+    pass: Pass,
+    due: watch::Sender<DueTombstones>,
+}
+
+impl Reaper {
+    /// Makes the job, and a view of the tombstones that are due.
+    pub fn new(parts: ReaperParts) -> (Reaper, watch::Receiver<DueTombstones>) {
+        let (due, seen) = watch::channel(DueTombstones::default());
+        let walk = Walk::new(parts.clock.mono(), parts.times.probation() / PASSES_PER_PROBATION);
+        (
+            Reaper {
+                parts: Arc::new(parts),
+                fence: SharedFence::default(),
+                walk,
+                pass: Pass::default(),
+                due,
+            },
+            seen,
+        )
+    }
+
+    /// Runs for as long as the node does.
+    pub async fn run(self) {
+        tokio::join!(self.parts.clone().keep_probations(), self.follow_index());
+    }
+
+    async fn follow_index(mut self) {
+        let parts = self.parts.clone();
+        let workers = &parts.consensus.acceptor.metrics.workers;
+        let interval = parts.times.spacing().min(SWEEP_REST_MAX);
+        let mut pace = LogPace::default();
+        let mut rest = interval;
+        loop {
+            tokio::time::sleep(rest).await;
+            let began = parts.clock.mono();
+            if self.walk.begins_pass(began) {
+                self.pass = Pass::default();
+            }
+            let horizon = parts.times.horizon(parts.clock.wall_range().earliest);
+            let stride = match self.stride(horizon).await {
+                Ok(stride) => stride,
+                Err(error) => {
+                    workers.failed(Work::Tombstones);
+                    workers.update(Work::Tombstones, |status| status.backlog.workable = Duration::ZERO);
+                    if pace.is_due(began) {
+                        tracing::warn!(%error, "the index of dead records can't be read");
+                    }
+                    rest = interval;
+                    continue;
+                }
+            };
+            let now = parts.clock.mono();
+            let has_more = stride.next_age.is_some();
+            self.walk.advance(now, stride);
+            let workable = self.walk.behind(now);
+            let backlog =
+                Backlog { oldest: workable.max(age(self.pass.oldest.unwrap_or(horizon), horizon)), workable };
+            if has_more {
+                workers.running(Work::Tombstones, 0, self.pass.due.waiting);
+                rest =
+                    backlog.rest(Duration::from_micros(now.micros_since(began)), parts.admission.is_busy());
+            } else {
+                self.show();
+                rest = interval;
+            }
+            workers.backlog(Work::Tombstones, backlog);
+        }
+    }
+
+    /// Shows to operators how many tombstones wait, and for which nodes.
+    fn show(&self) {
+        let metrics = &self.parts.consensus.acceptor.metrics;
+        let due = &self.pass.due;
+        metrics.repair.tombstones_waiting.set(due.waiting);
+        self.due.send_replace(due.clone());
+        if due.waiting == 0 {
+            return metrics.workers.idle(Work::Tombstones, Some(self.parts.clock.wall()));
+        }
+        let has_sites = !self.parts.consensus.maps.current().modes.sites.is_empty();
+        let reason = match (due.waits_for.is_empty(), has_sites) {
+            (true, false) => "they are purged when no older message can arrive any more",
+            (true, true) => "they are purged when all sites have them",
+            (false, _) => "",
+        };
+        metrics.workers.waiting(
+            Work::Tombstones,
+            due.waiting,
+            reason,
+            due.waits_for.keys().copied().collect(),
+        );
+    }
+
+    /// Reads the next page of the index, with this node's duty for each tree in it.
+    async fn read(&self, horizon: WallMs) -> Result<(DeadPage, BTreeMap<TreeId, Duty>), StorageError> {
+        let parts = self.parts.clone();
+        let from = self.walk.position().to_vec();
+        let held_up = self.pass.held_up.clone();
+        let pause = parts.times.probation() / PASSES_PER_PROBATION;
+        let leaders_have_passed = WallMs(horizon.0.saturating_sub(millis(pause)));
+        let read = self.parts.committer.read_in_background(move |_, storage| {
+            let map = parts.consensus.maps.current();
+            let duty = |tree: &TreeId| {
+                let duty = parts.duty(&map, *tree);
+                match held_up.get(tree) {
+                    Some(failed) => Duty { until: None, waits_for: &duty.waits_for | failed, ..duty },
+                    None if duty.leads => duty,
+                    None => Duty { until: duty.until.min(Some(leaders_have_passed)), ..duty },
+                }
+            };
+            let mut duties = BTreeMap::new();
+            let mut wanted = |tree| duties.entry(tree).or_insert_with_key(duty).until;
+            DeadPage::read(storage, &from, horizon, &mut wanted).map(|page| (page, duties))
+        });
+        read.await
+    }
+
+    /// Works off the next page.
+    async fn stride(&mut self, horizon: WallMs) -> Result<Stride, StorageError> {
+        let (page, duties) = self.read(horizon).await?;
+        for (tree, skipped) in page.skipped.iter().filter(|(tree, _)| duties[*tree].leads) {
+            self.pass.leave(skipped.entries, skipped.oldest, &duties[tree].waits_for);
+        }
+        let skipped = page.skipped_entries();
+        let next_age = page.next_at.map(|at| age(at, horizon));
+        let mut stride = Stride { next: page.next, next_age, skipped, ..Stride::default() };
+        let mut batches = Vec::new();
+        for (tree, entries) in &page.entries {
+            batches.extend(entries.chunks(REAP_RECORDS).map(|some| (*tree, some)));
+        }
+        for some in batches.chunks(REAPS_AT_ONCE) {
+            self.work_off_batches(some, &mut stride).await;
+        }
+        Ok(stride)
+    }
+
+    async fn work_off_batches(&mut self, batches: &[(TreeId, &[DeadEntry])], stride: &mut Stride) {
+        let parts = &*self.parts;
+        let map = parts.consensus.maps.current();
+        let mut begun = Vec::new();
+        let mut running = Vec::new();
+        for (tree, entries) in batches {
+            // A voter may have failed, or the owners may have changed, since the page was read.
+            let Duty { leads, until, waits_for } = parts.duty(&map, *tree);
+            let batch = Batch { tree: *tree, leads, entries: entries.len(), oldest: entries[0].listed_at };
+            let failed = self.pass.held_up.get(tree);
+            if until.is_some() && failed.is_none() {
+                running.push(work_off(parts, &self.fence, &map, *tree, entries.to_vec(), leads));
+                begun.push(batch);
+            } else if leads {
+                let waits_for = failed.cloned().unwrap_or(waits_for);
+                self.pass.leave(batch.entries, batch.oldest, &waits_for);
+            }
+        }
+        for (batch, Worked { done, outcome }) in begun.iter().zip(join_all(running).await) {
+            let left = batch.entries.saturating_sub(done);
+            stride.has_worked |= batch.leads && done > 0;
+            stride.read_in_vain += left;
+            self.pass.note(batch, left, outcome);
+        }
+    }
+}
+
+/// For how long an entry has been due.
+fn age(listed_at: WallMs, horizon: WallMs) -> Duration {
+    Duration::from_millis(horizon.0.saturating_sub(listed_at.0))
+}

@@ -1,0 +1,49 @@
+//! What the purge uses of its node, and the task that keeps the probations going.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::node::admission::Admission;
+use crate::node::cluster::site_marks::KnownMarks;
+use crate::node::consensus::Consensus;
+use crate::node::host::env::Clock;
+use crate::node::store::Committer;
+use crate::tombstone::probation::{Now, PurgeTimes};
+use crate::types::ids::NodeId;
+
+pub struct ReaperParts {
+    pub me: NodeId,
+    pub committer: Committer,
+    /// It decides the tombstones of `cas` keyspaces, and knows the cluster map and the other nodes.
+    pub consensus: Arc<Consensus>,
+    /// The marks of the other sites. A tombstone is purged only when all of them have it.
+    pub sites: Arc<KnownMarks>,
+    pub admission: Arc<Admission>,
+    pub clock: Arc<dyn Clock>,
+    pub times: PurgeTimes,
+}
+
+impl ReaperParts {
+    /// Runs for as long as the node does. It is a task of its own, because other leaders must not wait while this one waits for an answer.
+    pub async fn keep_probations(self: Arc<Self>) {
+        let mut maps = self.consensus.maps.watch();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            let ids = map.keyspaces.iter().map(|keyspace| keyspace.id);
+            let keyspaces = BTreeMap::from_iter(ids.map(|id| (id, self.sites.mirrored(id))));
+            let wall = self.clock.wall_range();
+            let cutoff = self.times.cutoff(wall.earliest);
+            {
+                // A probation must not count from before the moment when it hears of writes.
+                let mut probations = self.committer.probations().lock();
+                probations
+                    .advance(Now { mono: self.clock.mono(), wall: self.clock.wall(), cutoff }, &keyspaces);
+            }
+            tokio::select! {
+                biased;
+                changed = maps.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(self.times.spacing()) => {}
+            }
+        }
+    }
+}
