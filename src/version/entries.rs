@@ -39,6 +39,11 @@ pub fn entry(index: &Index, term: &Term, key: &Key) -> Vec<u8> {
     }
 }
 
+/// The order of the term in an entry of an index that is not per key. A long one is cut.
+pub fn term_of(entry: &[u8]) -> Vec<u8> {
+    entry.iter().map_while(|byte| byte.checked_sub(1)).collect()
+}
+
 /// `None` if the bytes are no entry.
 pub fn key_of(index: &Index, entry: &[u8]) -> Option<Key> {
     fn after_term(bytes: &[u8]) -> Option<&[u8]> {

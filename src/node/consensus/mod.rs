@@ -103,6 +103,11 @@ impl Consensus {
         node == self.me || self.links.up(node).is_some()
     }
 
+    /// Whether this node comes first among those of `homes` that it can reach.
+    pub fn is_first_reachable(&self, homes: &[NodeId]) -> bool {
+        homes.iter().find(|node| self.is_reachable(**node)) == Some(&self.me)
+    }
+
     /// The first attempt of a write that this node makes by itself.
     pub fn new_attempt(&self) -> Attempt {
         Attempt { id: self.random_id(), id_time: Some(self.acceptor.clock.wall()), is_first: true }
