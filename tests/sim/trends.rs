@@ -17,7 +17,9 @@ use crate::keyspaces::channel;
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 2 };
 
 fn cluster_of(nodes: usize) -> Cluster {
-    let mut cluster = Cluster::new(Setup::plain(1, &vec![0; nodes], WEATHER));
+    let mut setup = Setup::plain(1, &vec![0; nodes], WEATHER);
+    setup.spaces.retain(|space| usize::from(space.n) <= nodes);
+    let mut cluster = Cluster::new(setup);
     cluster.until_ready(10_000);
     cluster.is_watched = false;
     cluster
