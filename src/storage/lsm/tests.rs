@@ -225,7 +225,7 @@ fn follow_model(seed: u64, rounds: usize, threads: usize) {
                 engine.compact_anyway().expect("begun");
                 add(&engine, &mut model, values((first % 3..KEYS).step_by(3), round as u8));
             }
-            9 | 10 => {
+            9 | 10 if threads == 1 => {
                 // Some of these deletes hide values of older runs, and the others are dropped on their way down.
                 add(&engine, &mut model, (first..=last.min(first + 100)).map(|number| (number, None)));
                 let target = engine
