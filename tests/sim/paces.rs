@@ -16,7 +16,9 @@ const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order:
 
 /// One node that starts with this batch on its disk.
 fn restarted_with(batch: impl FnOnce(&dyn Storage) -> Batch) -> Cluster {
-    let mut cluster = Cluster::new(Setup { sync_ms: 500, ..Setup::plain(1, &[0], WEATHER) });
+    let mut setup = Setup { sync_ms: 500, ..Setup::plain(1, &[0], WEATHER) };
+    setup.spaces.truncate(1);
+    let mut cluster = Cluster::new(setup);
     cluster.until_ready(60_000);
     cluster.crash(0, 0, false);
     let storage = cluster.hosts[0].storage.clone();
