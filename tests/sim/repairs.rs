@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoral::antientropy::forest::Forest;
+use quoral::antientropy::tree::Sum;
 use quoral::node::store::job::{Incoming, Job, Origin};
 use quoral::storage::schema;
 use quoral::types::ids::{NodeId, PartitionId};
@@ -88,11 +90,39 @@ fn plant(cluster: &Cluster, host: usize, key: &Key) {
     node.coordinator.committer.submit(Job::Apply(incoming, Box::new(|stored| drop(stored.expect("stored")))));
 }
 
+/// The sum of all Merkle trees of a host.
+fn total(cluster: &Cluster, host: usize) -> Option<Sum> {
+    cluster.hosts[host].service()?.coordinator.committer.with_forest(Forest::total)
+}
+
+#[test]
+fn a_crash_under_writes_leaves_no_large_region_to_be_rebuilt() {
+    apart!();
+    let weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 2 };
+    let mut cluster = Cluster::new(Setup::plain(2, &[0], weather));
+    cluster.until_ready(10_000);
+    let write = |cluster: &mut Cluster, rows: std::ops::Range<u32>| {
+        rows.for_each(|row| plant(cluster, 0, &Key::new("one", format!("{row}")).expect("valid")));
+        cluster.run_for(1_000);
+    };
+    write(&mut cluster, 0..100);
+    let node = cluster.hosts[0].service().expect("it serves");
+    node.coordinator.committer.submit(Job::Tend(true, Box::new(drop)));
+    drop(node);
+    cluster.run_for(100);
+    write(&mut cluster, 100..110);
+    let before = total(&cluster, 0).expect("all trees are whole");
+    cluster.crash(0, 1, false);
+    let forest = Forest::load(&*cluster.hosts[0].storage).expect("readable");
+    assert_eq!((forest.total(), forest.health().items), (Some(before), 110));
+}
+
 /// A node has missed records in many leaves, and in one leaf more than fit into an answer. It has them long before the next interval,
 /// and needs few syncs for them, whether it asks or answers.
 #[test]
 fn a_node_that_was_away_catches_up_at_once_and_in_pages() {
     apart!();
+    crate::log::begin();
     let spread = (0..600).map(|number| Key::new(format!("k{number}"), ""));
     let rows = (0..4_400).map(|number| Key::new("one", format!("{number}")));
     let keys: Vec<Key> = spread.chain(rows).map(|key| key.expect("valid")).collect();
@@ -109,19 +139,16 @@ fn a_node_that_was_away_catches_up_at_once_and_in_pages() {
         cluster.run_for(1_000);
         let syncs = cluster.hosts[away].storage.syncs();
         cluster.bounce(away);
-        let received = |cluster: &Cluster| {
-            cluster.hosts[away].service().map_or(0, |node| node.coordinator.metrics.repair.received.get())
-        };
         let until = cluster.now_ms() + 5_000;
-        while received(&cluster) < keys.len() as u64 {
-            assert!(cluster.now_ms() < until, "host {away} has only {} records", received(&cluster));
-            cluster.step();
+        while total(&cluster, away).is_none() || total(&cluster, away) != total(&cluster, source) {
+            assert!(cluster.now_ms() < until, "host {away} has not caught up");
+            cluster.run_for(10);
         }
-        let total = |host: usize| {
-            let node = cluster.hosts[host].service().expect("it serves");
-            node.coordinator.committer.with_forest(|forest| forest.total())
-        };
-        assert!(total(away).is_some() && total(away) == total(source), "host {away} differs");
+        cluster.run_for(100);
+        let node = cluster.hosts[away].service().expect("it serves");
+        let repair = &node.coordinator.metrics.repair;
+        let received = (repair.received.get(), repair.received_in_vain.get(), repair.pages_received.get());
+        assert_eq!(received, (keys.len() as u64, 0, 0), "host {away}: all, in vain, pages of a refill");
         let syncs = cluster.hosts[away].storage.syncs() - syncs;
         assert!(syncs < 100, "host {away} needs {syncs} syncs for {} records", keys.len());
     }
