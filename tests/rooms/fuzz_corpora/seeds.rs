@@ -584,8 +584,10 @@ nodes = [
 
 fn configs() -> Seeds {
     let none = std::collections::BTreeMap::new();
-    // Without this line, the size of the cache would depend on the memory of this machine.
-    let with_cache = format!("{CONFIG}\n[storage]\ncache_bytes = 25165824\n[runtime]\nthreads = 1\n");
+    // Without this line, some defaults would depend on this machine.
+    let with_cache = format!(
+        "{CONFIG}\n[storage]\ncache_bytes = 25165824\n[runtime]\nthreads = 1\n[limits]\nrequest_ids = 1000\n"
+    );
     let shown =
         Checked::parse(&with_cache, Path::new("/etc/quoral/q.toml"), &none).expect("is right").render();
     let env = format!("{CONFIG}\0QUORAL_NODE_ZONE=z1\nQUORAL_LIMITS_VALUE_BYTES=4096\n");
