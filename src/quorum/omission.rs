@@ -9,13 +9,14 @@
 //! | 2 | A value is dead only by the coordinator's time, which is part of the request | a replica whose clock is ahead hides a live row |
 //! | 3 | A `cas` record is dead only if it is a tombstone that no transaction holds, and a vote of the present epoch | an undecided delete or an undecided expiry is told |
 //! | 4 | A page that may leave out no more has the next dead row as its last entry | the cursor can't advance |
-//! | 5 | Each dispute lowers the limit of the omission, down to a page with all records. That page repairs the difference | the scan never ends |
+//! | 5 | The first dispute asks another replica. After that the scan keeps to the same replicas | one replica that differs makes each scan search, or the search loses the difference and never repairs it |
+//! | 6 | Further disputes lower the limit of the omission, down to a page with all records. That page repairs the difference | the scan never ends |
 //!
-//! [`Stride`] keeps rule 5, and chooses the limits.
+//! [`Stride`] keeps rules 5 and 6, and chooses the limits.
 //!
 //! Caveat: dead rows are read each time if only a few of them stand together between live ones.
 
-use crate::types::ids::MapVersion;
+use crate::types::ids::{MapVersion, NodeId, Nodes};
 use crate::types::limits::{SCAN_DEAD_READS, SCAN_FETCH_MIN, SCAN_PAGE_ITEMS};
 use crate::types::time::WallMs;
 use crate::version::record::Record;
@@ -74,7 +75,7 @@ pub struct Omitted {
 }
 
 /// How far the next read of a scan may go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stride {
     /// The least number of records to fetch.
     fetch: usize,
@@ -82,11 +83,19 @@ pub struct Stride {
     reads: u64,
     /// How many pages were disputed since the omission last had no limit.
     disputes: u32,
+    /// The order in which the other replicas are asked. It is empty until a page of this partition is disputed.
+    others: Nodes,
 }
 
 impl Default for Stride {
     fn default() -> Stride {
-        Stride { fetch: 0, most: u64::MAX, reads: *SCAN_DEAD_READS.start(), disputes: 0 }
+        Stride {
+            fetch: 0,
+            most: u64::MAX,
+            reads: *SCAN_DEAD_READS.start(),
+            disputes: 0,
+            others: Nodes::new(),
+        }
     }
 }
 
@@ -101,28 +110,48 @@ impl Stride {
         (self.most > 0).then_some(Omission { by, most: self.most, reads: self.reads })
     }
 
+    /// Sorts the other replicas into the order in which they are asked.
+    pub fn arrange(&self, others: &mut [NodeId]) {
+        others.sort_by_key(|node| self.others.iter().position(|other| other == node).unwrap_or(usize::MAX));
+    }
+
     /// A page was merged, and has not filled the client's page. `has_more` says whether its partition goes on.
     pub fn merged(&mut self, omitted: Omitted, has_more: bool) {
         self.count_reads(omitted);
         let fetch = if has_more { self.fetch * 2 } else { self.fetch };
         self.fetch = fetch.clamp(SCAN_FETCH_MIN, SCAN_PAGE_ITEMS);
-        if self.disputes <= 1 {
+        if !has_more {
+            self.others.clear();
+        }
+        if self.disputes <= 2 || !has_more {
             (self.most, self.disputes) = (u64::MAX, 0);
         } else {
             self.most = self.most.max(SCAN_FETCH_MIN as u64).saturating_mul(SEARCH_FACTOR);
         }
     }
 
-    /// A page was disputed. `least` is what the replica with the fewest dead rows has left out. A scan that `is_late` has no time to
-    /// look for the difference.
-    pub fn disputed(&mut self, least: Omitted, is_late: bool) {
+    /// A page was disputed, for which the `others` were asked in this order. `least` is what the replica with the fewest dead rows has
+    /// left out. A scan that `is_late` has no time to look for the difference.
+    pub fn disputed(&mut self, least: Omitted, others: Nodes, is_late: bool) {
+        self.others = others;
+        let reads = self.reads;
         self.count_reads(least);
+        // A replica that knows fewer spans than the others goes on from those that it has just found.
+        if self.reads > reads && !is_late {
+            return;
+        }
         self.disputes = self.disputes.saturating_add(1);
         let most = match self.disputes {
-            // Usually one replica has only come further: it has the latest delete, or has had to read less.
-            1 => least.rows,
+            // Usually a delete or a purge was under way, or only one replica has missed it.
+            1 => {
+                let first = self.others.len().min(1);
+                self.others.rotate_left(first);
+                self.most
+            }
+            // The replicas may agree up to the latest deletes.
+            2 => least.rows,
             // Otherwise the difference is usually at the front, where the oldest tombstones of a queue are being purged.
-            2 => 0,
+            3 => 0,
             _ => self.most.min(least.rows) / SEARCH_FACTOR,
         };
         self.most = if is_late || most < SCAN_FETCH_MIN as u64 { 0 } else { most };

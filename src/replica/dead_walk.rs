@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::dead_spans::{Ahead, Dead, DeadSpans, DraftId};
 use crate::quorum::omission::DeadBy;
+use crate::storage::schema;
 use crate::storage::span::Span;
 
 /// Dead rows get a span of their own only if they fill this part of a small one. To skip fewer rows costs more than to read them.
@@ -29,6 +30,8 @@ impl SharedSpans {
         keys: impl Iterator<Item = &'a [u8]> + Clone,
         write: impl FnOnce() -> T,
     ) -> T {
+        // Most keys of a batch are of other kinds, such as request ids.
+        let keys = keys.filter(|key| matches!(key, [schema::RECORD_TAG | schema::INDEX_TAG, ..]));
         self.0.lock().begin_write(keys.clone());
         let result = write();
         self.0.lock().end_write(keys);

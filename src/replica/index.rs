@@ -285,7 +285,7 @@ impl ListEntries {
         storage: &dyn Storage,
         partitions: Partitions,
     ) -> Result<(Vec<Vec<u8>>, bool), Unlisted> {
-        Ok(self.read_in(storage, &self.span(storage, partitions)?)?)
+        Ok(self.read_in(storage, &self.span(storage, partitions)?, self.most.into())?)
     }
 
     /// The storage keys of the range. Fails while the index is not complete.
@@ -303,13 +303,14 @@ impl ListEntries {
         &self,
         storage: &dyn Storage,
         Span { from, to }: &Span,
+        most: usize,
     ) -> Result<(Vec<Vec<u8>>, bool), StorageError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut more = false;
         if from < to {
             storage.scan(Bound::Included(from), Bound::Excluded(to), self.reverse, &mut |key, _| {
-                more = entries.len() >= self.most.max(1).into() || bytes >= QUERY_LISTED_BYTES;
+                more = entries.len() >= most.max(1) || bytes >= QUERY_LISTED_BYTES;
                 bytes += key.len();
                 entries.extend((!more).then(|| key[PREFIX_BYTES..].to_vec()));
                 !more

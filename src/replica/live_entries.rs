@@ -15,7 +15,7 @@ use crate::ring::partition::Partitions;
 use crate::storage::{Storage, schema};
 use crate::types::index::Index;
 use crate::types::key::Position;
-use crate::types::limits::{QUERY_GETS, QUERY_LISTED_BYTES};
+use crate::types::limits::{DEAD_SPAN_ROWS, QUERY_GETS, QUERY_LISTED_BYTES};
 use crate::types::time::WallMs;
 use crate::version::entries::key_of;
 
@@ -57,7 +57,10 @@ impl LiveEntries<'_> {
         loop {
             let has_skipped = walk.skip(u64::MAX).rows > 0;
             let Some(stretch) = walk.begin() else { return Ok((listed, false)) };
-            let (entries, more) = request.read_in(storage, &stretch)?;
+            // Among expired entries a stretch ends when a small span is full.
+            let most =
+                u64::from(request.most).min(if has_met_expired { DEAD_SPAN_ROWS[0] } else { u64::MAX });
+            let (entries, more) = request.read_in(storage, &stretch, most as usize)?;
             // A lone entry costs at most one get if it has expired, while its check would cost each replica a read.
             let is_sampled = entries.len() > 1 || more || has_skipped;
             // Values that have expired lately usually stand next to a span.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cas::receipts::Receipts;
 use super::cas::version::{CasBallot, CasVersion};
-use super::dvv::Context;
+use super::dvv::{Context, Dot};
 use super::hlc::Stamp;
 use super::record::{LwwOrder, LwwVersion, Payload, Record};
 use crate::types::error::Invalid;
@@ -115,13 +115,19 @@ enum BorrowedPayload<'a> {
 }
 type Borrowed<'a> = (Stamp, NodeId, BorrowedPayload<'a>, Option<WallMs>, Option<RequestId>);
 
-/// Whether an encoded record is an `lww` value that has not expired by `now`, or a `cas` value. This copies nothing, so a scan finds out
-/// cheaply that it need not decode a row. For `siblings` the answer is always false.
+/// Whether the first version of an encoded record has a value that has not expired by `now`. A `cas` value counts even if it has. This
+/// copies no value, so a scan finds out cheaply that it need not decode a row.
 pub fn surely_has_value(bytes: &[u8], now: WallMs) -> bool {
+    /// The number of siblings, and the fields of the first one.
+    type First<'a> = (usize, Dot, Context, Option<RequestId>, Stamp, BorrowedPayload<'a>, Option<WallMs>);
     match bytes {
         [RECORD_MARKER, FORMAT_VERSION, LWW, version @ ..] => matches!(
             postcard::from_bytes::<Borrowed<'_>>(version),
             Ok((_, _, BorrowedPayload::Value(_), expires_at, _)) if expires_at.is_none_or(|at| now < at)
+        ),
+        [RECORD_MARKER, FORMAT_VERSION, SIBLINGS, set @ ..] => matches!(
+            postcard::from_bytes::<First<'_>>(set),
+            Ok((.., BorrowedPayload::Value(_), expires_at)) if expires_at.is_none_or(|at| now < at)
         ),
         [RECORD_MARKER, FORMAT_VERSION, CAS, version @ ..] => matches!(
             postcard::from_bytes::<(CasBallot, bool, Stamp, BorrowedPayload<'_>)>(version),
@@ -157,6 +163,8 @@ pub fn decode_shared(bytes: &Bytes) -> Result<Record, BadBytes> {
 
 /// How `postcard` encodes the first variant of [`Record`]. The fields of the version follow in their order.
 const LWW: u8 = 0;
+/// How `postcard` encodes the second variant of [`Record`].
+const SIBLINGS: u8 = 1;
 /// How `postcard` encodes the third variant of [`Record`].
 const CAS: u8 = 2;
 

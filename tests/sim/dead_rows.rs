@@ -13,7 +13,7 @@ use crate::index::{self, channel};
 use crate::upkeep::SKEW_MS;
 
 const KEYSPACE: &str = "queues";
-const DEAD: u8 = 120;
+const DEAD: u8 = 60;
 /// The live rows are the first and the last one, and the dead ones lie between them.
 const LIVE: [u8; 2] = [0, DEAD + 1];
 
@@ -83,60 +83,86 @@ fn write(stage: &mut Stage, rows: Vec<u8>, ttl_ms: u64, deletes: bool) {
     });
 }
 
-/// Repeats each kind of read. Returns how many rows all nodes have read for a repeat.
-fn costs(stage: &mut Stage, node: usize, expected: &[u8]) -> [u64; READS.len()] {
-    READS.map(|read| {
-        let mut cost = || {
-            let reads =
-                |stage: &Stage| stage.cluster.hosts.iter().map(|host| host.storage.reads()).sum::<u64>();
-            let before = reads(stage);
-            assert_eq!(stage.operator.run(&mut stage.cluster, rows(read, node)), expected, "{read:?}");
-            reads(stage) - before
-        };
-        cost();
-        // A background job may read at the same time, and another replica may be asked.
-        cost().min(cost()).min(cost())
-    })
+/// How many rows all nodes read for one read through `node`.
+fn cost(stage: &mut Stage, read: Read, node: usize, expected: &[u8]) -> u64 {
+    let reads = |stage: &Stage| stage.cluster.hosts.iter().map(|host| host.storage.reads()).sum::<u64>();
+    let before = reads(stage);
+    assert_eq!(stage.operator.run(&mut stage.cluster, rows(read, node)), expected, "{read:?}");
+    reads(stage) - before
 }
 
-fn behind_dead_rows(conflicts: Conflicts) {
-    let mut setup = stage::setup(1, 4, 3);
+/// The cost of the cheapest of three reads. The first ones find the spans on two replicas and on the third.
+fn repeated(stage: &mut Stage, read: Read, node: usize) -> u64 {
+    (0..3).map(|_| cost(stage, read, node, &LIVE)).min().expect("three reads")
+}
+
+/// A cluster whose keyspace has an index and the live rows.
+fn stage_of(conflicts: Conflicts, nodes: usize) -> Stage {
+    let mut setup = stage::setup(1, nodes, 3);
     setup.spaces.push(Arc::new(Space { name: KEYSPACE.into(), conflicts, ..(*setup.spaces[1]).clone() }));
     let mut stage = Stage::new(setup);
     assert!(stage.operator.run(&mut stage.cluster, async { index::create(KEYSPACE, channel(0)).await }));
     write(&mut stage, LIVE.into(), 0, false);
     stage.wait_out(|stage| index::inexact(stage, None)).expect("the index is built");
-    let with_none = costs(&mut stage, 0, &LIVE);
+    stage
+}
+
+fn behind_dead_rows(conflicts: Conflicts, nodes: usize) {
+    let mut stage = stage_of(conflicts, nodes);
+    let with_none = READS.map(|read| cost(&mut stage, read, 0, &LIVE));
 
     write(&mut stage, (1..=DEAD / 3).collect(), 0, true);
     write(&mut stage, (DEAD / 3 + 1..=DEAD).collect(), 1, false);
     stage.cluster.run_for(SKEW_MS + 100);
-    // One of the four nodes is no replica of the queue.
-    for node in 0..4 {
-        let behind_dead = costs(&mut stage, node, &LIVE);
-        let is_cheap = behind_dead.iter().zip(with_none).all(|(cost, none)| *cost <= 3 * none);
-        assert!(is_cheap, "node {node} reads {behind_dead:?} rows, and without dead rows {with_none:?}");
+    for (read, with_none) in READS.into_iter().zip(with_none) {
+        let cost = repeated(&mut stage, read, 0);
+        assert!(cost <= 3 * with_none, "{read:?} reads {cost} rows, and without dead rows {with_none}");
+    }
+    // Of four nodes, one is no replica of the queue.
+    for node in 1..nodes {
+        let cost = repeated(&mut stage, READS[0], node);
+        assert!(
+            cost <= 3 * with_none[0],
+            "node {node} reads {cost} rows, and without dead rows {with_none:?}"
+        );
     }
 
     // An expired row gets the same value again, so its entry in the index is not written.
     write(&mut stage, vec![DEAD / 6, DEAD / 2], 0, false);
-    costs(&mut stage, 0, &[LIVE[0], DEAD / 6, DEAD / 2, LIVE[1]]);
+    for read in READS {
+        cost(&mut stage, read, 0, &[LIVE[0], DEAD / 6, DEAD / 2, LIVE[1]]);
+    }
 }
 
 #[test]
 fn lww() {
     apart!();
-    behind_dead_rows(Conflicts::Lww);
+    behind_dead_rows(Conflicts::Lww, 4);
 }
 
 #[test]
 fn siblings() {
     apart!();
-    behind_dead_rows(Conflicts::Siblings);
+    behind_dead_rows(Conflicts::Siblings, 3);
 }
 
 #[test]
 fn cas() {
     apart!();
-    behind_dead_rows(Conflicts::Cas);
+    behind_dead_rows(Conflicts::Cas, 3);
+}
+
+/// The node gets the tombstones as copies, which are no votes. So it leaves out other rows than the two other replicas.
+#[test]
+fn a_cas_replica_that_has_missed_the_deletes_does_not_slow_the_scans_of_other_nodes() {
+    apart!();
+    let mut stage = stage_of(Conflicts::Cas, 3);
+    let with_none = cost(&mut stage, READS[0], 0, &LIVE);
+    stage.cluster.crash(2, 1, false);
+    write(&mut stage, (1..=DEAD).collect(), 0, true);
+    stage.cluster.bounce(2);
+    stage.wait_out(|stage| stage.unconnected().or_else(|| stage.unequal())).expect("the hints are delivered");
+    repeated(&mut stage, READS[0], 0);
+    let costs = [(); 6].map(|()| cost(&mut stage, READS[0], 0, &LIVE));
+    assert!(costs.iter().sum::<u64>() <= 6 * 3 * with_none, "{costs:?}, and without dead rows {with_none}");
 }

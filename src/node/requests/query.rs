@@ -29,7 +29,7 @@ use crate::types::hash;
 use crate::types::ids::{MapVersion, NodeId, TreeId};
 use crate::types::index::{Index, IndexId};
 use crate::types::key::Key;
-use crate::types::limits::{QUERY_GETS, SCAN_PAGE_ITEMS};
+use crate::types::limits::{QUERY_CHECKING, QUERY_GETS, SCAN_PAGE_ITEMS};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::{Mono, WallMs};
 use crate::version::entries::{self, Bounds};
@@ -240,7 +240,7 @@ impl Coordinator {
         let now = WallMs(self.clock.wall().0.saturating_sub(skew_ms));
         // Behind many expired values the listing ends early, so that the query makes progress with each request.
         let clock = self.clock.clone();
-        let send_at = clock.mono() + within / 4;
+        let send_at = clock.mono() + QUERY_CHECKING.min(within / 4);
         let read = self.committer.read_disk(within, move |committer, storage| {
             let mut incomplete = BTreeSet::new();
             let mut look = || {

@@ -38,7 +38,7 @@ use crate::ring::route::Route;
 use crate::storage::schema;
 use crate::types::error::{Failure, Invalid};
 use crate::types::hash;
-use crate::types::ids::{KeyspaceId, PartitionId};
+use crate::types::ids::{KeyspaceId, Nodes, PartitionId};
 use crate::types::limits::{HEDGE_AFTER, SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::{Mono, WallMs};
@@ -135,6 +135,14 @@ struct Progress {
     finished: usize,
 }
 
+/// The result of reading one page of a partition.
+struct Fetched {
+    page: RecordPage,
+    skipped: Skipped,
+    /// The other replicas, in the order in which they were asked.
+    others: Nodes,
+}
+
 /// Where a scan is after a page of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reached {
@@ -221,12 +229,12 @@ impl Coordinator {
         let mut rows = Rows::new(&request.keyspace);
         loop {
             let asked = route.clone();
-            let size = (stride, progress.most - progress.entries.len());
+            let size = (&stride.clone(), progress.most - progress.entries.len());
             let read =
                 |(partition, after)| self.partition_page(&request, &asked, partition, after, size, deadline);
             let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
             while let Some(page) = pages.next().await {
-                let (page, skipped) = match page {
+                let Fetched { page, skipped, others } = match page {
                     Err(failure) if Self::may_read_again(&failure) => {
                         // The owners of this partition have changed. The page is read again from the new ones.
                         let at = route.in_partition(progress.partition);
@@ -238,7 +246,7 @@ impl Coordinator {
                     page => page?,
                 };
                 if page.is_disputed {
-                    stride.disputed(page.omitted, self.clock.mono() >= send_at);
+                    stride.disputed(page.omitted, others, self.clock.mono() >= send_at);
                     break;
                 }
                 progress.skip(skipped);
@@ -307,9 +315,9 @@ impl Coordinator {
         route: &Route,
         partition: PartitionId,
         after: Option<Bytes>,
-        (stride, wanted): (Stride, usize),
+        (stride, wanted): (&Stride, usize),
         deadline: Mono,
-    ) -> Result<(RecordPage, Skipped), Failure> {
+    ) -> Result<Fetched, Failure> {
         let (mut from, mut to) = match &request.partition_key {
             Some(key) => key_range(key, request),
             None => (Bound::Unbounded, Bound::Unbounded),
@@ -343,23 +351,23 @@ impl Coordinator {
             omission,
             skipped: skipped.clone(),
         };
-        // The usual time of a get says nothing about a page.
-        let plan = |r| {
-            self.read_plan(&at, r, 0, &[], deadline).map(|plan| Plan { hedge_after: HEDGE_AFTER, ..plan })
-        };
-        let page = match route.keyspace.conflicts {
-            Conflicts::Lww | Conflicts::Siblings => {
-                let plan = plan(request.r)?;
-                self.read_records(plan, reading, Repairs::AsConfigured).await?.answer
-            }
+        let (r, repairs) = match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => (request.r, Repairs::AsConfigured),
             Conflicts::Cas => {
-                majority(&at, "r", request.r, None)?;
-                let plan = plan(Some(Level::Quorum))?;
-                let merged = self.read_records(plan, reading, Repairs::Never).await?.answer;
-                self.settle_page(&at, merged, deadline).await?
+                majority(&at, "r", request.r, None).map(|_| (Some(Level::Quorum), Repairs::Never))?
             }
         };
-        Ok((page, skipped.map(|noted| noted.lock().clone()).unwrap_or_default()))
+        // The usual time of a get says nothing about a page.
+        let mut plan = Plan { hedge_after: HEDGE_AFTER, ..self.read_plan(&at, r, 0, &[], deadline)? };
+        let own = usize::from(plan.candidates.first() == Some(&self.me));
+        stride.arrange(&mut plan.candidates[own..]);
+        let others = Nodes::from_slice(&plan.candidates[own..]);
+        let merged = self.read_records(plan, reading, repairs).await?.answer;
+        let page = match route.keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => merged,
+            Conflicts::Cas => self.settle_page(&at, merged, deadline).await?,
+        };
+        Ok(Fetched { page, skipped: skipped.map(|noted| noted.lock().clone()).unwrap_or_default(), others })
     }
 }
 

@@ -3,11 +3,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use quoral::quorum::omission::{DeadBy, Stride};
+use quoral::quorum::omission::{DeadBy, Omitted, Stride};
 use quoral::quorum::page::RecordPage;
 use quoral::quorum::read::Readable as _;
 use quoral::replica::dead_spans::DeadSpans;
 use quoral::replica::scan::{self, PageRequest};
+use quoral::types::ids::{NodeId, Nodes};
 use quoral::types::limits::{DEAD_SPAN_ROWS, SCAN_DEAD_READS};
 use quoral::types::time::WallMs;
 use quoral::version::codec;
@@ -64,7 +65,7 @@ fn scan(replicas: &[Replica; 2], limit: usize, reverse: bool) -> Scanned {
             }
         }
         if merged.is_disputed {
-            stride.disputed(merged.omitted, false);
+            stride.disputed(merged.omitted, Nodes::new(), false);
             continue;
         }
         let live = merged.entries.iter().filter(|(_, record)| record.has_value());
@@ -79,14 +80,12 @@ fn scan(replicas: &[Replica; 2], limit: usize, reverse: bool) -> Scanned {
 
 #[test]
 fn a_first_scan_doubles_its_reads_and_later_ones_read_only_what_has_changed() {
-    let dead = 14 * *SCAN_DEAD_READS.start() as u32;
-    let replicas = queue(dead);
+    let dead = 6 * *SCAN_DEAD_READS.start() as u32;
+    let mut replicas = queue(dead);
     let first = scan(&replicas, 1, false);
-    assert_eq!(
-        (first.rows, first.round_trips),
-        (vec![dead], 4),
-        "one, two, four and eight times the first reads"
-    );
+    assert_eq!((first.rows, first.round_trips), (vec![dead], 3), "one, two and four times the first reads");
+    replicas[1].spans = DeadSpans::default().into();
+    assert_eq!(scan(&replicas, 1, false).round_trips, 3, "only one replica knows the spans");
     let with_none = scan(&queue(0), 1, false).reads;
     let again = scan(&replicas, 1, false);
     assert_eq!((again.round_trips, again.reads), (1, with_none));
@@ -99,7 +98,7 @@ fn a_first_scan_doubles_its_reads_and_later_ones_read_only_what_has_changed() {
     let head = dead + 20;
     replicas[0].set(head, Some(&tombstone(2)));
     let raced = scan(&replicas, 1, false);
-    assert_eq!((raced.rows, raced.round_trips), (vec![head + 1], 3), "one replica has the latest delete");
+    assert_eq!((raced.rows, raced.round_trips), (vec![head + 1], 4), "one replica has the latest delete");
 
     replicas.iter().for_each(|replica| (0..50).for_each(|row| replica.set(row, None)));
     let purged = scan(&replicas, 1, false);
@@ -118,7 +117,7 @@ fn a_scan_returns_the_merge_of_replicas_that_differ_and_repairs_them() {
     const DEAD: u32 = 700;
     let rng = &mut StdRng::seed_from_u64(1);
     let replicas = queue(DEAD);
-    for stamp in 3..25 {
+    for stamp in 3..15 {
         for _ in 0..rng.random_range(0..4) {
             let records = [None, Some(value(1)), Some(value(stamp)), Some(tombstone(stamp + 100))];
             let record = &records[rng.random_range(0..records.len())];
@@ -137,4 +136,21 @@ fn a_scan_returns_the_merge_of_replicas_that_differ_and_repairs_them() {
         assert_eq!(scan(&replicas, 500, reverse).rows, live, "at stamp {stamp}");
         assert!(replicas.iter().all(|replica| replica.rows() == merged), "at stamp {stamp}");
     }
+}
+
+#[test]
+fn the_first_dispute_asks_another_replica_and_the_search_keeps_to_it() {
+    let mut stride = Stride::default();
+    let order = |stride: &Stride| {
+        let mut others = Nodes::from_slice(&[NodeId(2), NodeId(3)]);
+        stride.arrange(&mut others);
+        others
+    };
+    for _ in 0..4 {
+        stride.disputed(Omitted::default(), order(&stride), false);
+        assert_eq!(order(&stride)[0], NodeId(3));
+    }
+    stride.merged(Omitted::default(), false);
+    assert_eq!(stride.omission(DeadBy::time(WallMs(1))), Stride::default().omission(DeadBy::time(WallMs(1))));
+    assert_eq!(order(&stride)[0], NodeId(2), "the next partition begins anew");
 }

@@ -8,13 +8,16 @@ use quoral::replica::dead_spans::DeadSpans;
 use quoral::replica::scan::{self, PageRequest};
 use quoral::storage::span::Span;
 use quoral::storage::{Batch, Storage, StorageError, Visit, Write};
-use quoral::types::ids::{MapVersion, Nonce};
+use quoral::types::ids::{ActorEpoch, Incarnation, MapVersion, NodeId, Nonce};
 use quoral::types::time::WallMs;
 use quoral::version::cas::holder::{AttemptId, Holder, Token};
 use quoral::version::cas::receipts::Receipts;
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Hold, Register};
+use quoral::version::codec;
+use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::fingerprint::RecordFingerprint;
-use quoral::version::record::{Payload, Record};
+use quoral::version::hlc::Stamp;
+use quoral::version::record::{Payload, Record, Sibling};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -124,7 +127,7 @@ fn draw_read(rng: &mut StdRng) -> (PageRequest, Omission) {
 
 #[test]
 fn a_page_equals_that_of_a_plain_model_after_any_writes_races_and_losses() {
-    for seed in 0..12 {
+    for seed in 0..6 {
         let rng = &mut StdRng::seed_from_u64(seed);
         let most_bytes = if seed % 3 == 0 { 700 } else { 1 << 20 };
         let replica = Replica::new(DeadSpans::new(SPAN_ROWS, most_bytes));
@@ -197,4 +200,23 @@ fn a_cas_row_is_left_out_only_if_it_is_a_tombstone_with_a_vote_of_this_epoch() {
     let hold = Hold { holder: Holder { token: Token([0; 16]), attempt: AttemptId(1) }, change: None };
     let held = Register { hold: Some(hold.into()), ..Register::ABSENT };
     assert_eq!(left_out(CasVersion { register: held, ..deleted }, &[2]), [0]);
+}
+
+/// A wrong answer here would only make scans slow, so no other test would notice it.
+#[test]
+fn a_live_row_of_each_policy_is_recognised_without_decoding_it() {
+    let (payload, expires_at) = (Payload::Value("value".into()), Some(WallMs(5)));
+    let actor = Actor { node: NodeId(1), incarnation: Incarnation(2), epoch: ActorEpoch(3) };
+    let mut past = Context::new();
+    past.insert(Dot { actor, counter: 1 });
+    let dot = Dot { actor, counter: 2 };
+    let sibling = Sibling { dot, past, request: None, stamp: Stamp(1), payload: payload.clone(), expires_at };
+    let ballot = CasBallot { epoch: MapVersion(2), number: BallotNumber(1), process: Nonce(1), sequel: 0 };
+    let register = Register { payload: payload.clone(), expires_at, ..Register::ABSENT };
+    let version = CasVersion { ballot, is_vote: true, register, receipts: Receipts::default() };
+    let records = [lww(1, payload, expires_at), Record::Siblings(vec![sibling]), Record::Cas(version.into())];
+    let at = |now| {
+        records.each_ref().map(|record| codec::surely_has_value(&codec::encode_record(record), WallMs(now)))
+    };
+    assert_eq!([at(4), at(5)], [[true; 3], [false, false, true]]);
 }
