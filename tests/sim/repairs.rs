@@ -7,7 +7,7 @@ use quoral::antientropy::forest::Forest;
 use quoral::antientropy::tree::Sum;
 use quoral::node::store::job::{Incoming, Job, Origin};
 use quoral::storage::schema;
-use quoral::types::ids::{NodeId, PartitionId};
+use quoral::types::ids::NodeId;
 use quoral::types::key::{Key, Position};
 use quoral::version::codec;
 use quoral::version::hlc::Stamp;
@@ -69,7 +69,8 @@ fn a_long_exchange_is_left_to_one_peer() {
 
 /// Stores an old version of a key on one host only.
 fn plant(cluster: &Cluster, host: usize, key: &Key) {
-    let keyspace = cluster.first_map.keyspaces[0].id;
+    let keyspace = &cluster.first_map.keyspaces[0];
+    let partition = cluster.first_map.partitions.of(Position::of(&keyspace.name, key.partition_key()));
     let payload = Payload::Value("v".into());
     let record = Record::Lww(LwwVersion {
         stamp: Stamp(5),
@@ -79,7 +80,7 @@ fn plant(cluster: &Cluster, host: usize, key: &Key) {
         request: None,
     });
     let incoming = Incoming {
-        storage_key: schema::record_key(PartitionId(3), keyspace, key),
+        storage_key: schema::record_key(partition, keyspace.id, key),
         bytes: codec::encode_record(&record).into(),
         record: Arc::new(record),
         origin: Origin::Copy,
@@ -99,7 +100,8 @@ fn total(cluster: &Cluster, host: usize) -> Option<Sum> {
 fn a_crash_under_writes_leaves_no_large_region_to_be_rebuilt() {
     apart!();
     let weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 2 };
-    let mut cluster = Cluster::new(Setup::plain(2, &[0], weather));
+    let plain = Setup::plain(2, &[0], weather);
+    let mut cluster = Cluster::new(Setup { spaces: plain.spaces[..1].to_vec(), ..plain });
     cluster.until_ready(10_000);
     let write = |cluster: &mut Cluster, rows: std::ops::Range<u32>| {
         rows.for_each(|row| plant(cluster, 0, &Key::new("one", format!("{row}")).expect("valid")));
