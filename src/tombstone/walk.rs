@@ -35,8 +35,8 @@ pub struct Walk {
     least_pause: Duration,
     /// `None` until this pass has come to the entries that are not due yet.
     next_pass: Option<Mono>,
-    /// When the job last had nothing more to read.
-    caught_up: Mono,
+    /// When the job last had a page with work, or nothing more to read.
+    measured: Mono,
     /// The age of the entry after the last page with work, until the job has caught up.
     age_of_work: Duration,
 }
@@ -49,7 +49,7 @@ impl Walk {
             pause: least_pause,
             least_pause,
             next_pass: None,
-            caught_up: now,
+            measured: now,
             age_of_work: Duration::ZERO,
         }
     }
@@ -68,7 +68,7 @@ impl Walk {
     pub fn begins_pass(&mut self, now: Mono) -> bool {
         let is_due = self.next_pass.is_some_and(|at| at <= now);
         if is_due {
-            *self = Walk { age_of_work: self.age_of_work, ..Walk::new(self.caught_up, self.least_pause) };
+            *self = Walk { age_of_work: self.age_of_work, ..Walk::new(self.measured, self.least_pause) };
         }
         is_due
     }
@@ -79,10 +79,13 @@ impl Walk {
         self.pause = self.pause.saturating_add(in_vain);
         self.position = stride.next;
         match stride.next_age {
-            Some(age) if stride.has_worked => self.age_of_work = age,
+            Some(age) if stride.has_worked => {
+                self.measured = now;
+                self.age_of_work = age;
+            }
             Some(_) => {}
             None => {
-                self.caught_up = now;
+                self.measured = now;
                 self.age_of_work = Duration::ZERO;
                 self.next_pass.get_or_insert(now + self.pause);
             }
@@ -92,7 +95,7 @@ impl Walk {
     /// For how long the oldest work has been due that the job could do. While it crosses old entries that it must leave, that is the
     /// work which has come due meanwhile.
     pub fn behind(&self, now: Mono) -> Duration {
-        self.age_of_work.max(Duration::from_micros(now.micros_since(self.caught_up)))
+        self.age_of_work.max(Duration::from_micros(now.micros_since(self.measured)))
     }
 }
 
@@ -117,6 +120,15 @@ mod tests {
             assert!(walk.begins_pass(at(seconds)) && walk.position().is_empty());
             assert!(!walk.begins_pass(at(1_000)), "a pass that has not caught up goes on");
         }
+    }
+
+    /// The slowdown of writes reads the job's speed from this age.
+    #[test]
+    fn a_job_that_never_catches_up_is_only_as_far_behind_as_its_next_entry() {
+        let mut walk = Walk::new(at(0), Duration::ZERO);
+        let age = Duration::from_secs(30);
+        walk.advance(at(100), Stride { next_age: Some(age), has_worked: true, ..Stride::default() });
+        assert_eq!(walk.behind(at(100)), age);
     }
 
     #[test]
