@@ -11,8 +11,8 @@
 //!    that follows it, so a position is never ahead of what was read.
 //! 5. After a read error the scrub pauses, then reads the same step again.
 //! 6. If an operator wants a pass, it begins at once. If there is one already, it goes on.
-//! 7. Unless the operator has set a rate, the rests of a pass take at most half of the interval, however much is stored. They
-//!    end when the pass has lasted for the whole interval. But while clients are served, the scrub reads at most half of the time.
+//! 7. With the default rate, the rests of a pass take at most half of the interval, however much is stored. They end when
+//!    the pass has lasted for the whole interval. But while clients are served, this shortens no rest below the time of its step.
 
 use std::time::Duration;
 

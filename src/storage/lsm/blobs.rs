@@ -122,13 +122,17 @@ impl Collector {
         self.next = Some(span_of(tables).to);
         let items = tables[0].size().items;
         let may_probe = !is_full && tables.len() == 1 && items > 2 * PROBES;
-        let (step, lookups) = match may_probe && seems_alive(&tables[0], &snapshot, changes, eighths) {
-            true => (Ok(CompactionStep::More), PROBES),
-            false => (collect(tables, &snapshot, tree, disk, eighths), items),
-        };
-        match step {
+        // Tables that are nearly worth a rewrite must not have all their keys looked up in each round, however late it is.
+        let is_picky = self.lookups >= 2 * LOOKUPS_PER_SECOND;
+        if may_probe && seems_alive(&tables[0], &snapshot, changes, eighths, is_picky) {
+            self.lookups += if must_hurry { 0 } else { PROBES };
+            return Ok(CompactionStep::More);
+        }
+        match collect(tables, &snapshot, tree, disk, eighths) {
             Ok(CompactionStep::More) => {
-                self.lookups += if must_hurry { 0 } else { lookups };
+                if may_probe || !must_hurry {
+                    self.lookups = (self.lookups + items).min(ROUND.as_secs() * LOOKUPS_PER_SECOND);
+                }
                 Ok(CompactionStep::More)
             }
             // Other tables may need no room, and the next flush brings another round.
@@ -156,9 +160,9 @@ fn fate_of(blob_key: &[u8], snapshot: &Snapshot) -> Result<Fate, StorageError> {
     })
 }
 
-/// Whether [`PROBES`] blobs show that a table is far from worth a rewrite. After each change other blobs are chosen, so a wrong
-/// estimate does not last. An error is left for [`collect`] to report.
-fn seems_alive(table: &Table, snapshot: &Snapshot, changes: u64, eighths: u64) -> bool {
+/// Whether [`PROBES`] blobs show that a table is far from worth a rewrite, or with `is_picky` that it is not clearly worth one.
+/// After each change other blobs are chosen, so a wrong estimate does not last. An error is left for [`collect`] to report.
+fn seems_alive(table: &Table, snapshot: &Snapshot, changes: u64, eighths: u64, is_picky: bool) -> bool {
     let (mut dead, mut gone) = (0, 0);
     for offset in spread(changes.wrapping_mul(PROBES), PROBES, table.file.info.item_bytes) {
         let Ok(Some(block)) = table.file.block_at(offset) else { return false };
@@ -166,7 +170,10 @@ fn seems_alive(table: &Table, snapshot: &Snapshot, changes: u64, eighths: u64) -
         dead += u64::from(fate != Fate::Live);
         gone += u64::from(fate == Fate::Gone);
     }
-    8 * dead + PROBES < eighths * PROBES && 16 * gone < PROBES
+    match is_picky {
+        true => 8 * dead < (eighths + 1) * PROBES && 4 * gone < PROBES,
+        false => 8 * dead < (eighths - 1) * PROBES && 16 * gone < PROBES,
+    }
 }
 
 /// The first tables, if it is worth it to make one of them. Otherwise the first table alone.

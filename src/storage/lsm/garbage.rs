@@ -24,9 +24,13 @@ use crate::types::time::Mono;
 const SAMPLES: u64 = 128;
 /// Runs are merged if at most this many of their bytes come to one that is freed.
 const COST_TIMES: u64 = 8;
-/// The same when nothing was flushed for [`QUIET`]. No later merge would free the space then, and the disk has little else to do.
+/// The same on a quiet node, where the next merge for another reason may be far away.
 const COST_TIMES_QUIET: u64 = 32;
-const QUIET: Duration = Duration::from_mins(1);
+/// A node is quiet if nothing was flushed for a second for each of so many bytes of its tables, within these limits. So a slow
+/// stream of writes can't have a large node rewrite its data for little gain.
+const QUIET_BYTES: u64 = 4 << 20;
+const QUIET_MIN: Duration = Duration::from_mins(1);
+const QUIET_MAX: Duration = Duration::from_mins(30);
 /// New samples cost some hundred small reads. So the next estimate waits for this time, and one more second for each GiB of the tables.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -96,7 +100,8 @@ impl Garbage {
         if std::mem::replace(&mut self.changes, changes) != changes {
             self.changed_at = now;
         }
-        let times = if now >= self.changed_at + QUIET { COST_TIMES_QUIET } else { COST_TIMES };
+        let quiet = Duration::from_secs(snapshot.file_bytes() / QUIET_BYTES).clamp(QUIET_MIN, QUIET_MAX);
+        let times = if now >= self.changed_at + quiet { COST_TIMES_QUIET } else { COST_TIMES };
         let cut_off = |run: &Run| run.file_bytes.saturating_sub(run.size.bytes);
         let may_have_any = snapshot.newest_first().any(|(_, run)| run.size.deletes > 0 || cut_off(run) > 0);
         if !may_have_any || !self.follow(snapshot, unit, now) || self.judged_by.replace(times) == Some(times)

@@ -97,6 +97,8 @@ const FOLDER: &str = "db";
 const DEFERRING_TIMES: u64 = 8;
 /// Deferred reads keep the files that merges replace within some seconds. Hardly any disk merges more bytes than this in that time.
 const KEPT_BYTES_MAX: u64 = 8 << 30;
+/// A sweep walks through the whole block cache. So it waits until the replaced files have this part of the cache's size.
+const SWEEP_PART: u64 = 32;
 
 /// The engine in a directory.
 pub struct Lsm {
@@ -106,6 +108,8 @@ pub struct Lsm {
     disk: Disk,
     rows: Rows,
     cache_bytes: u64,
+    /// The size of the files that were replaced since the last sweep of the block cache.
+    replaced_bytes: AtomicU64,
     /// Whether the data is large, and the disk has room to keep replaced files for a while. Each step of the compaction decides anew.
     defers_reads: AtomicBool,
     /// The entries of the next flush.
@@ -144,6 +148,7 @@ impl Lsm {
             disk: Disk::of(&folder)?,
             rows: Rows::new(row_bytes),
             cache_bytes,
+            replaced_bytes: AtomicU64::new(0),
             defers_reads: AtomicBool::new(false),
             next_table: Mutex::default(),
             compaction: Mutex::default(),
@@ -173,6 +178,15 @@ impl Lsm {
         let bytes = self.file_bytes();
         bytes / DEFERRING_TIMES >= self.cache_bytes
             && self.disk.has_room_for_extras_of(bytes.min(KEPT_BYTES_MAX))
+    }
+
+    /// Notes that files of `bytes` bytes were replaced, and drops the cached blocks of deleted files if that is due.
+    fn sweep_cache(&self, bytes: u64) {
+        if self.replaced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.cache_bytes / SWEEP_PART {
+            self.replaced_bytes.store(0, Ordering::Relaxed);
+            let files = self.tree.snapshot().tables().map(|(_, table)| table.id()).collect();
+            self.tree.folder.retain_cached(&files);
+        }
     }
 
     /// Begins a merge if it would free enough space of deleted keys, and returns whether it would.
@@ -409,17 +423,18 @@ impl DiskEngine for Lsm {
             self.collector.lock().step(&self.tree, &self.disk, now, changes, last_reason == Reason::Room)?;
         let merged = compaction.step(&self.tree, &self.disk, last_reason);
         drop(compaction);
-        if matches!(merged, Ok(CompactionStep::Compacted(..))) {
-            let files = self.tree.snapshot().tables().map(|(_, table)| table.id()).collect();
-            self.tree.folder.retain_cached(&files);
+        for step in [Ok(&blobs), merged.as_ref()] {
+            if let Ok(CompactionStep::Compacted(before, _)) = step {
+                self.sweep_cache(*before);
+            }
         }
         match merged {
-            Ok(CompactionStep::Idle) | Err(StorageError::Full) if blobs != CompactionStep::Idle => Ok(blobs),
             Ok(CompactionStep::Idle)
                 if last_reason >= Reason::Deletes && self.begin_to_free(now, changes)? =>
             {
                 Ok(CompactionStep::More)
             }
+            Ok(CompactionStep::Idle) | Err(StorageError::Full) if blobs != CompactionStep::Idle => Ok(blobs),
             Ok(CompactionStep::Idle) if has_new_companions => Ok(CompactionStep::More),
             merged => merged,
         }

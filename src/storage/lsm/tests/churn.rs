@@ -111,7 +111,8 @@ fn the_cache_keeps_no_blocks_of_deleted_files() {
     let dir = memory_folder();
     let engine = open(dir.path()).expect("opened");
     let mut model = Model::new();
-    add(&engine, &mut model, values(0..500, 0));
+    let random = &mut StdRng::seed_from_u64(1);
+    add(&engine, &mut model, (0..500).map(|n| (n, Some(noise(random, 200)))));
     assert_eq!(all(&engine).as_ref(), Ok(&model));
     assert!(engine.tree.folder.cached_bytes() > 20_000);
     add(&engine, &mut model, (0..500).map(|n| (n, None)));
@@ -134,6 +135,29 @@ fn a_large_table_of_live_blobs_costs_few_lookups_and_is_rewritten_when_they_go()
     add(&engine, &mut model, (0..40).map(|n| (n, None)));
     settle_at(&engine, 1);
     assert_eq!(engine.tree.snapshot().run(BLOBS).size.items, 160);
+}
+
+#[test]
+fn a_late_round_does_not_look_up_all_keys_of_a_table_that_is_nearly_worth_a_rewrite() {
+    const DEBT: u64 = 100_000;
+    let dir = memory_folder();
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    add(&engine, &mut model, blobs(0..200));
+    add(&engine, &mut model, (0..22).map(|n| (n, None)));
+    settle_at(&engine, 0);
+    assert_eq!(engine.collector.lock().lookups, 200);
+    engine.collector.lock().lookups = DEBT;
+    add(&engine, &mut model, values(500..501, 0));
+    [1, 2].into_iter().for_each(|second| settle_at(&engine, second));
+    assert_eq!(
+        engine.collector.lock().lookups,
+        DEBT - 2 * 4_000,
+        "two seconds have paid, and nothing was added"
+    );
+    add(&engine, &mut model, (22..100).map(|n| (n, None)));
+    [3, 4].into_iter().for_each(|second| settle_at(&engine, second));
+    assert_eq!(engine.tree.snapshot().run(BLOBS).size.items, 100);
 }
 
 #[test]
