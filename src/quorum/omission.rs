@@ -9,7 +9,7 @@
 //! | 2 | A value is dead only by the coordinator's time, which is part of the request | a replica whose clock is ahead hides a live row |
 //! | 3 | A `cas` record is dead only if it is a tombstone that no transaction holds, and a vote of the present epoch | an undecided delete or an undecided expiry is told |
 //! | 4 | A page that may leave out no more has the next dead row as its last entry | the cursor can't advance |
-//! | 5 | After a dispute the scan keeps to the same replicas. Only a short page first tries another one | the search loses the difference and never repairs it, or the head of a queue waits for a repair |
+//! | 5 | The first dispute asks another replica. After that the scan keeps to the same replicas | one replica that differs makes each scan search, or the search loses the difference and never repairs it |
 //! | 6 | Further disputes lower the limit of the omission, down to a page with all records. That page repairs the difference | the scan never ends |
 //!
 //! [`Stride`] keeps rules 5 and 6, and chooses the limits.
@@ -23,8 +23,6 @@ use crate::version::record::Record;
 
 /// The limit of an omission grows and shrinks by this factor while a scan looks for a difference.
 const SEARCH_FACTOR: u64 = 4;
-/// A page of up to this many rows costs little if it is read in vain. So it avoids a replica that differs, instead of repairing it.
-const SHORT_PAGE: usize = 16;
 
 /// The time from which on a record has no value for readers. `None` if that time never comes, or if a transaction holds the key.
 pub fn valueless_from(record: &Record) -> Option<WallMs> {
@@ -132,9 +130,9 @@ impl Stride {
         }
     }
 
-    /// A page for `wanted` rows was disputed. The `others` were asked in this order. `least` is what the replica with the fewest dead rows has
+    /// A page was disputed, for which the `others` were asked in this order. `least` is what the replica with the fewest dead rows has
     /// left out. A scan that `is_late` has no time to look for the difference.
-    pub fn disputed(&mut self, least: Omitted, others: Nodes, wanted: usize, is_late: bool) {
+    pub fn disputed(&mut self, least: Omitted, others: Nodes, is_late: bool) {
         self.others = others;
         let reads = self.reads;
         self.count_reads(least);
@@ -146,9 +144,8 @@ impl Stride {
         let most = match self.disputes {
             // Usually a delete or a purge was under way, or only one replica has missed it.
             1 => {
-                if wanted <= SHORT_PAGE && !self.others.is_empty() {
-                    self.others.rotate_left(1);
-                }
+                let first = self.others.len().min(1);
+                self.others.rotate_left(first);
                 self.most
             }
             // The replicas may agree up to the latest deletes.

@@ -247,6 +247,11 @@ impl DeadSpans {
         if ahead.reverse { edges.max().cloned() } else { edges.min().cloned() }
     }
 
+    /// Whether a span has a part of this range.
+    pub fn touches(&self, span: &Span) -> bool {
+        self.levels.iter().any(|level| level.overlapping(span).is_some())
+    }
+
     /// Must be called before the range is read, and [`DeadSpans::end_draft`] afterwards.
     pub fn begin_draft(&mut self, range: Ahead, epoch: MapVersion) -> DraftId {
         self.last_draft += 1;

@@ -48,6 +48,11 @@ impl SharedSpans {
         self.0.lock().bytes()
     }
 
+    /// Whether a span has a part of this range.
+    pub fn touches(&self, span: &Span) -> bool {
+        self.0.lock().touches(span)
+    }
+
     /// Begins to read a range of storage keys.
     pub fn walk(&self, span: Span, reverse: bool, by: DeadBy) -> Walk<'_> {
         Walk { spans: &self.0, ahead: Ahead { span, reverse }, by, follows_dead: false, stretch: None }

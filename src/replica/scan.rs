@@ -12,12 +12,12 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 
-use super::dead_spans::Dead;
+use super::dead_spans::{Ahead, Dead};
 use super::dead_walk::SharedSpans;
 use super::stored::{self, LoadError};
 use crate::quorum::omission::{DeadBy, Omission, Omitted};
 use crate::quorum::page::PageDigest;
-use crate::storage::span::Span;
+use crate::storage::span::{Span, successor};
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, PartitionId, TreeId};
@@ -27,6 +27,9 @@ use crate::version::fingerprint::RecordFingerprint;
 
 /// A dead row counts as one more read for each so many bytes, because an expired value can be large.
 const BYTES_OF_READ: usize = 1_024;
+/// A page that leaves out dead rows ends after so many `cas` tombstones that it may not leave out. The other replica has usually left
+/// them out, and then the page was read in vain.
+const UNDECIDED_ROWS: usize = 16;
 
 /// Lets a page leave out dead rows, with the help of these spans.
 pub type Omit<'a> = Option<(Omission, &'a SharedSpans)>;
@@ -211,7 +214,23 @@ impl Filling<'_> {
         reverse: bool,
         (omission, spans): (Omission, &SharedSpans),
     ) -> Result<Omitted, StorageError> {
-        let mut walk = spans.walk(span, reverse, omission.by);
+        let mut ahead = Ahead { span, reverse };
+        // Most pages have no dead row, and need no walk.
+        if !spans.touches(&ahead.span) {
+            let mut first = None;
+            let (from, to) = ahead.span.bounds();
+            storage.scan(from, to, reverse, &mut |key, value| {
+                if self.room > 1 && Row::of(key, value, omission.by) != Row::Other {
+                    first = Some(ahead.before(key));
+                    return false;
+                }
+                self.take(key, value)
+            })?;
+            let Some(first) = first else { return Ok(Omitted::default()) };
+            ahead.advance(first);
+        }
+        let mut walk = spans.walk(ahead.span, reverse, omission.by);
+        let mut undecided = 0;
         let mut omitted = Dead::default();
         let mut reads = omission.reads.min(*SCAN_DEAD_READS.end());
         let mut is_out_of_reads = false;
@@ -226,7 +245,12 @@ impl Filling<'_> {
             let (from, to) = stretch.bounds();
             let mut goes_on = true;
             storage.scan(from, to, reverse, &mut |key, value| {
-                let dead = dead_row(key, value, omission.by);
+                let row = Row::of(key, value, omission.by);
+                let dead = if let Row::Dead(dead) = row { Some(dead) } else { None };
+                undecided += usize::from(row == Row::Undecided);
+                if undecided == UNDECIDED_ROWS {
+                    self.room = self.room.min(1);
+                }
                 goes_on = match dead {
                     Some(row) if may_omit(self.room, reads, omitted) > 0 => {
                         omitted.join(row);
@@ -249,15 +273,31 @@ impl Filling<'_> {
     }
 }
 
-/// `None` if the stored record is live or damaged.
-fn dead_row(key: &[u8], value: &[u8], by: DeadBy) -> Option<Dead> {
-    if codec::surely_has_value(stored::unchecked_record(value).ok()?, by.now) {
-        return None;
+/// What a stored record is to a scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Row {
+    Dead(Dead),
+    /// A `cas` tombstone that the scan may not leave out.
+    Undecided,
+    /// A live or damaged record.
+    Other,
+}
+
+impl Row {
+    fn of(key: &[u8], value: &[u8], by: DeadBy) -> Row {
+        if stored::unchecked_record(value).is_ok_and(|bytes| codec::surely_has_value(bytes, by.now)) {
+            return Row::Other;
+        }
+        let Ok((_, bytes)) = stored::split(key, value) else { return Row::Other };
+        let Ok(record) = codec::decode_for_get(bytes) else { return Row::Other };
+        match by.dead_from(&record) {
+            Some(from) => {
+                Row::Dead(Dead { rows: 1, sum: RecordFingerprint::of(key, record.digest()).0, from })
+            }
+            None if record.cas().is_ok() => Row::Undecided,
+            None => Row::Other,
+        }
     }
-    let (_, bytes) = stored::split(key, value).ok()?;
-    let record = codec::decode_for_get(bytes).ok()?;
-    let from = by.dead_from(&record)?;
-    Some(Dead { rows: 1, sum: RecordFingerprint::of(key, record.digest()).0, from })
 }
 
 /// Calls `add` with the suffix and the encoded form of each record of a page. Returns whether more records follow, and what was left out.
@@ -269,10 +309,21 @@ fn visit_page(
     add: &mut dyn FnMut(&[u8], &[u8]),
 ) -> Result<(bool, Omitted), BadPage> {
     let prefix = schema::range_prefix(request.partition, request.keyspace);
-    let full = |bound: &Bound<Vec<u8>>| bound.as_ref().map(|suffix| [prefix.as_slice(), suffix].concat());
-    let (from, to) = (full(&request.from), full(&request.to));
-    let bounds = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
-    let Some(span) = Span::of_prefix(&prefix).within(bounds) else { return Ok((false, Omitted::default())) };
+    let full = |suffix: &[u8]| [prefix.as_slice(), suffix].concat();
+    let from = match &request.from {
+        Bound::Included(suffix) => full(suffix),
+        Bound::Excluded(suffix) => successor(&full(suffix)),
+        Bound::Unbounded => prefix.clone(),
+    };
+    let to = match &request.to {
+        Bound::Included(suffix) => successor(&full(suffix)),
+        Bound::Excluded(suffix) => full(suffix),
+        Bound::Unbounded => Span::of_prefix(&prefix).to,
+    };
+    if from >= to {
+        return Ok((false, Omitted::default()));
+    }
+    let span = Span { from, to };
     let room = request.items.clamp(1, SCAN_PAGE_ITEMS);
     let mut page = Filling { prefix: &prefix, record_in, add, room, bytes: 0, more: false, damage: None };
     let omitted = match omit {

@@ -152,17 +152,16 @@ fn cas() {
     behind_dead_rows(Conflicts::Cas, 3);
 }
 
-/// The node gets the tombstones as copies, which are no votes. So it leaves out other rows than the two other replicas, until scans
-/// have had each tombstone decided again.
+/// The node gets the tombstones as copies, which are no votes. So it leaves out other rows than the two other replicas.
 #[test]
-fn scans_get_cheap_again_after_a_cas_replica_has_missed_the_deletes() {
+fn the_scans_of_other_nodes_avoid_a_cas_replica_that_has_missed_the_deletes() {
     apart!();
     let mut stage = stage_of(Conflicts::Cas, 3);
-    let with_none = cost(&mut stage, READS[0], 0, &LIVE);
     stage.cluster.crash(2, 1, false);
     write(&mut stage, (1..=DEAD).collect(), 0, true);
     stage.cluster.bounce(2);
     stage.wait_out(|stage| stage.unconnected().or_else(|| stage.unequal())).expect("the hints are delivered");
-    let mut is_cheap = || (0..4).all(|_| cost(&mut stage, READS[0], 0, &LIVE) <= 3 * with_none);
-    assert!((0..30).any(|_| is_cheap()), "the scans stay expensive");
+    repeated(&mut stage, READS[0], 0);
+    let costs = [(); 4].map(|()| cost(&mut stage, READS[0], 0, &LIVE));
+    assert!(costs.iter().all(|cost| *cost < DEAD.into()), "the scans read {costs:?} rows");
 }

@@ -229,8 +229,7 @@ impl Coordinator {
         let mut rows = Rows::new(&request.keyspace);
         loop {
             let asked = route.clone();
-            let wanted = progress.most - progress.entries.len();
-            let size = (&stride.clone(), wanted);
+            let size = (&stride.clone(), progress.most - progress.entries.len());
             let read =
                 |(partition, after)| self.partition_page(&request, &asked, partition, after, size, deadline);
             let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
@@ -247,7 +246,7 @@ impl Coordinator {
                     page => page?,
                 };
                 if page.is_disputed {
-                    stride.disputed(page.omitted, others, wanted, self.clock.mono() >= send_at);
+                    stride.disputed(page.omitted, others, self.clock.mono() >= send_at);
                     break;
                 }
                 progress.skip(skipped);

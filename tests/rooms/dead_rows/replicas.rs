@@ -65,7 +65,7 @@ fn scan(replicas: &[Replica; 2], limit: usize, reverse: bool) -> Scanned {
             }
         }
         if merged.is_disputed {
-            stride.disputed(merged.omitted, Nodes::new(), limit, false);
+            stride.disputed(merged.omitted, Nodes::new(), false);
             continue;
         }
         let live = merged.entries.iter().filter(|(_, record)| record.has_value());
@@ -139,7 +139,7 @@ fn a_scan_returns_the_merge_of_replicas_that_differ_and_repairs_them() {
 }
 
 #[test]
-fn the_first_dispute_of_a_short_page_asks_another_replica_and_the_search_keeps_to_it() {
+fn the_first_dispute_asks_another_replica_and_the_search_keeps_to_it() {
     let mut stride = Stride::default();
     let order = |stride: &Stride| {
         let mut others = Nodes::from_slice(&[NodeId(2), NodeId(3)]);
@@ -147,7 +147,7 @@ fn the_first_dispute_of_a_short_page_asks_another_replica_and_the_search_keeps_t
         others
     };
     for _ in 0..4 {
-        stride.disputed(Omitted::default(), order(&stride), 1, false);
+        stride.disputed(Omitted::default(), order(&stride), false);
         assert_eq!(order(&stride)[0], NodeId(3));
     }
     stride.merged(Omitted::default(), false);
