@@ -24,6 +24,7 @@ use crate::rpc::link::NoAnswer;
 use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::records::{Store, StoreAnswer, StoreReason};
+use crate::storage::Batch;
 use crate::storage::schema::{self, StoredKey};
 use crate::telemetry::workers::Work;
 use crate::types::ids::{NodeId, TreeId};
@@ -51,6 +52,7 @@ async fn deliver_with(hints: Arc<Hints>, links: Arc<Links>, target: NodeId, mut 
         in_replacement: Arc::default(),
         events,
         wake: None,
+        has_unsent: false,
     };
     let mut is_up = false;
     let mut show = tokio::time::interval(HINT_PAUSE);
@@ -131,6 +133,8 @@ struct Runner {
     in_replacement: Arc<Mutex<BTreeSet<u64>>>,
     events: mpsc::UnboundedSender<Event>,
     wake: Option<Mono>,
+    /// Whether the last page had hints that are deleted without being sent.
+    has_unsent: bool,
 }
 
 impl Runner {
@@ -203,6 +207,10 @@ impl Runner {
     }
 
     async fn load(&mut self, after: u64) {
+        if self.has_unsent {
+            // No window limits these deletes, so they could fill the queue that clients need. A failure shows in the deletes too.
+            let _ = self.hints.committer.write_patiently(Batch::new()).await;
+        }
         let page = self.hints.page(self.target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES).await;
         let page = page.unwrap_or_else(|error| {
             tracing::error!(target = %self.target, %error, "hints can't be read");
@@ -238,6 +246,7 @@ impl Runner {
             loaded.push(Loaded { seq: hint.seq, bytes: hint.bytes + HINT_COST_BYTES, too_old });
             self.loaded.insert(hint.seq, hint);
         }
+        self.has_unsent = loaded.iter().any(|hint| hint.too_old);
         let _ = self.events.send(Event::Page(loaded, page.more));
     }
 

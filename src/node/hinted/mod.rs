@@ -289,9 +289,12 @@ impl Hints {
 
     /// Deletes the hints for `target` that belong to dropped keyspaces. Meanwhile the delivery to this target
     /// must not load or send any, or a hint could be handled twice.
+    ///
+    /// Only the oldest hints are searched, because the delivery waits for this. It deletes the others when the target is back.
     pub(super) async fn forget_dropped(self: &Arc<Hints>, target: NodeId) -> Result<(), Cause> {
+        const PAGES: usize = 100;
         let mut after = 0;
-        loop {
+        for _ in 0..PAGES {
             // First the deletions that are in the queue must be done. Otherwise the page would still have
             // those hints.
             self.committer.write(Batch::new()).await?;
@@ -304,9 +307,10 @@ impl Hints {
                 self.forget(target, hint);
             }
             if !page.more {
-                return Ok(());
+                break;
             }
         }
+        Ok(())
     }
 
     /// The nodes for which hints are kept.

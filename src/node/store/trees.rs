@@ -15,13 +15,16 @@ use crate::node::host::env::CommitMode;
 use crate::storage::{Batch, StorageError};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
-use crate::types::limits::{COMMIT_GROUP, REBUILD_RECORDS, STORE_REGIONS};
+use crate::types::limits::{COMMIT_QUEUE, REBUILD_RECORDS, STORE_REGIONS};
 use crate::types::time::Mono;
 
 /// The pause between two steps while there is something to rebuild, or the log is too long. It leaves processor time and the disk to clients.
 const REBUILD_REST: Duration = Duration::from_millis(2);
 /// The pause between two steps when there is nothing to rebuild.
 const STORE_REST: Duration = Duration::from_millis(500);
+
+/// The most entries of the log that a step deletes. Each job can add one, so this is as many as can wait during a step.
+const TRIMMED_ENTRIES: usize = COMMIT_QUEUE;
 
 /// Takes care of the trees as long as the node runs.
 pub async fn tend(committer: Committer, metrics: Arc<Metrics>, mode: CommitMode) {
@@ -106,7 +109,7 @@ impl Writer {
             self.write(&Batch { writes: writes.to_vec() })?;
         }
         forest.stored(count);
-        let trimmed = forest.trim(COMMIT_GROUP);
+        let trimmed = forest.trim(TRIMMED_ENTRIES);
         if !trimmed.writes.is_empty() {
             self.write(&trimmed)?;
             forest.trimmed(&trimmed);
