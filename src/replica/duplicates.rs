@@ -26,7 +26,7 @@ use super::stored::LoadError;
 use crate::storage::Storage;
 use crate::types::ids::RequestId;
 use crate::version::dvv::Dot;
-use crate::version::record::{Record, Sibling};
+use crate::version::record::{Payload, Record, Sibling};
 
 /// The siblings in `incoming` that may be late copies: they have a request id, and `stored` has no sibling of the
 /// same write.
@@ -50,7 +50,11 @@ pub fn remove(
         let Some(at) = set.iter().position(|s| s.dot == *dot).filter(|_| set.len() > 1) else { continue };
         let known = other_dots(storage, locate, storage_key, &set[at])?;
         let copy = set.remove(at);
-        match set.iter_mut().find(|s| known.iter().any(|dot| s.past.covers(dot))) {
+        // A tombstone that folds dead versions also covers the pasts of live ones, and these name their own merged copies.
+        let may_fold = |s: &Sibling| s.request.is_none() && s.payload == Payload::Tombstone;
+        let has_replaced =
+            |s: &Sibling, dot: &Dot| s.past.covers(dot) && !(may_fold(s) && copy.past.covers(dot));
+        match set.iter_mut().find(|s| known.iter().any(|dot| has_replaced(s, dot))) {
             Some(heir) => {
                 heir.past.join(&copy.past);
                 heir.past.insert(copy.dot);

@@ -47,7 +47,7 @@ pub struct Minter {
     clock: Hlc,
     next_epoch: u64,
     epoch_lease: u64,
-    has_lanes: bool,
+    may_fold: bool,
 }
 
 impl Minter {
@@ -62,13 +62,13 @@ impl Minter {
             clock,
             next_epoch: durable_lease + 1,
             epoch_lease: durable_lease,
-            has_lanes: false,
+            may_fold: false,
         }
     }
 
-    /// Lets new dots use all lanes of their line. The data directory must have the level for that.
-    pub fn allow_lanes(&mut self) {
-        self.has_lanes = true;
+    /// Lets writes fold dead siblings, and use all lanes of their line. The cluster must have the level for that.
+    pub fn allow_folding(&mut self) {
+        self.may_fold = true;
     }
 
     /// The node whose versions these are.
@@ -394,10 +394,16 @@ fn mint_sibling(
     };
     minter.outlive(&write.seen, &mut batch);
     minter.outlive(&record.context(), &mut batch);
-    let past = with_late_requests(write.seen.clone(), now.believed);
+    let mut past = write.seen.clone();
+    let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
+    past.keep_late_requests(WallMs(now.believed.0.saturating_sub(memory)), PAST_REQUESTS);
     let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
     let stamp = minter.stamp(now.believed, record.stamp().max(write.above), &mut batch);
-    let live_before = record.values(now.earliest).len();
+    // Dead versions that can't be folded must count, or they would pile up.
+    let may_fold = minter.may_fold;
+    let counted =
+        |record: &Record| if may_fold { record.values(now.earliest).len() } else { record.versions() };
+    let before = counted(&record);
     let bytes_before = record.payload_bytes();
     let sibling = Sibling {
         dot,
@@ -408,15 +414,16 @@ fn mint_sibling(
         expires_at: expires_at(now.believed, write.ttl_ms),
     };
     add(&mut record, sibling)?;
-    if let Some(past) = folding::past_of_dead(&record, dot, now.earliest) {
-        let past = with_late_requests(past, now.believed);
+    if may_fold && let Some(mut past) = folding::past_of_dead(&record, dot, now.earliest) {
+        // The dead versions would have kept late copies of their writes away at any age.
+        past.keep_late_requests(WallMs(0), PAST_REQUESTS);
         let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
         let payload = Payload::Tombstone;
         add(&mut record, Sibling { dot, past, request: None, stamp, payload, expires_at: None })?;
     }
-    let live = record.values(now.earliest).len();
-    if live > SIBLINGS_MAX && live > live_before {
-        return Err(MintError::TooManySiblings(live_before));
+    let after = counted(&record);
+    if after > SIBLINGS_MAX && after > before {
+        return Err(MintError::TooManySiblings(before));
     }
     // Replicas may have merged records that exceed both limits. A write that makes such a record smaller is
     // always allowed.
@@ -426,13 +433,6 @@ fn mint_sibling(
     }
     let made = Made { stamp, dot: Some(dot), line, before: old_digest, record: &record };
     Ok(finish(batch, write, &made))
-}
-
-/// Leaves only the request ids of writes that may still be repeated.
-fn with_late_requests(mut past: Context, now: WallMs) -> Context {
-    let memory = u64::try_from(REQUEST_MEMORY.as_millis()).unwrap_or(u64::MAX);
-    past.keep_late_requests(WallMs(now.0.saturating_sub(memory)), PAST_REQUESTS);
-    past
 }
 
 fn add(record: &mut Record, sibling: Sibling) -> Result<(), MintError> {
@@ -453,7 +453,7 @@ fn next_dot(
     let Minter { node, incarnation, .. } = *minter;
     let mut known = record.context();
     known.join(past);
-    let single_dots_max = if minter.has_lanes { LANE_SINGLE_DOTS } else { usize::MAX };
+    let single_dots_max = if minter.may_fold { LANE_SINGLE_DOTS } else { usize::MAX };
     if let Some(line) = mark
         && line.incarnation == incarnation
         && !canary::is_on(Canary::DotTwice)

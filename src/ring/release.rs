@@ -85,7 +85,7 @@ pub struct Brings {
     /// Whether the changes of Merkle trees are logged (`src/antientropy/change_log.rs`). An older release would not continue the log.
     pub tree_log: bool,
     /// Whether a line of dots may have several lanes (`src/replica/lines.rs`). After a return to an older release, the node would take
-    /// the contexts that name them for forged. The level of the data directory decides.
+    /// the contexts that name them for forged. Folding needs it too: an older release could take a live sibling for a late copy.
     pub lanes: bool,
     /// Whether replicas have probations (`src/tombstone/probation.rs`), and round the times in their index of dead records.
     pub probations: bool,

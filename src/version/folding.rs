@@ -11,6 +11,7 @@
 //!    come back.
 //! 3. Its past has the pasts of all siblings, also of the live ones. Their dots would otherwise be gaps in it, and each later dot would have
 //!    to be listed. The live siblings themselves remain gaps, and `src/replica/lines.rs` bounds what these cost.
+//!    So it may cover a merged copy of a live write, which it has not replaced (`src/replica/duplicates.rs`).
 //!
 //! Caveat: only a write folds. Dead versions stay beside a live sibling that is never written again, but they don't grow either.
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quoral::replica::duplicates;
 use quoral::replica::mint::{self, Mint, MintError, Minted, Minter};
+use quoral::replica::request_memory::RequestMemory;
+use quoral::replica::request_packs::Testimony;
 use quoral::replica::requests::{self, Fingerprint};
 use quoral::replica::stored;
 use quoral::storage::memory::MemoryStorage;
@@ -12,7 +15,7 @@ use quoral::types::ids::{Incarnation, KeyspaceId, NodeId, PartitionId, RequestId
 use quoral::types::key::Key;
 use quoral::types::limits::{CLOCK_SKEW_DEFAULT, LANE_SINGLE_DOTS, SIBLINGS_MAX};
 use quoral::types::policy::Conflicts;
-use quoral::types::time::{WallMs, WallRange};
+use quoral::types::time::{Mono, WallMs, WallRange};
 use quoral::version::codec;
 use quoral::version::dvv::{Context, Dot};
 use quoral::version::hlc::{Hlc, Stamp};
@@ -54,7 +57,7 @@ fn context_of(minted: &Minted) -> Context {
 impl Node {
     fn new() -> Node {
         let mut minter = Minter::new(NodeId(1), Incarnation(7), Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT), 0);
-        minter.allow_lanes();
+        minter.allow_folding();
         Node { storage: MemoryStorage::new(), minter, dots: BTreeSet::new() }
     }
 
@@ -160,4 +163,34 @@ fn an_expired_write_is_still_known_and_what_it_replaced_stays_away() {
     assert!(requests::find_in_record(&node.storage, &storage_key(), id).expect("readable").is_some());
     let stale: Record = codec::decode_record(&first.record).expect("a record");
     assert_eq!(node.stored().record.merge(&stale), Ok(false));
+}
+
+/// The other node remembers its own dot of the write, which the past of the merged version has, and so the tombstone too.
+#[test]
+fn a_fold_does_not_make_a_live_write_that_was_sent_twice_a_late_copy() {
+    let mut twice = put(None);
+    twice.request = Some((RequestId(9), Fingerprint::of(&twice.storage_key, &twice.payload)));
+    let mut other = Node::new();
+    other.minter = Minter::new(NodeId(2), Incarnation(7), Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT), 0);
+    let twin = other.write(0, &twice);
+    let mut memory = RequestMemory::load(&other.storage, Mono(0)).expect("readable");
+    let mut batch = Batch::new();
+    memory.remember(twin.entry.as_slice(), Testimony::Sure, true, WallMs(0), &mut batch);
+    other.storage.write(&batch).expect("written");
+    memory.note(&batch, 0, Mono(0));
+
+    let mut node = Node::new();
+    let live = node.write(0, &twice).dot.expect("a dot");
+    let stored::Stored { line, mut record, .. } = node.stored();
+    assert_eq!(record.merge(&other.stored().record), Ok(true));
+    let mut batch = Batch::new();
+    batch.put(storage_key(), stored::encode(&storage_key(), line, &codec::encode_record(&record)));
+    node.storage.write(&batch).expect("written");
+    node.write(1, &put(Some(1)));
+    node.write(2, &put(None));
+
+    let mut record = node.stored().record;
+    let removed =
+        duplicates::remove(&other.storage, &|id| memory.locate(id), &storage_key(), &mut record, &[live]);
+    assert_eq!(removed, Ok(false));
 }

@@ -71,7 +71,10 @@ impl Indexer {
             if steps.contains(&Ok(true)) {
                 let backlog = Backlog::of(since(*due_since.get_or_insert(began)));
                 workers.backlog(Work::Indexes, backlog);
-                tokio::time::sleep(backlog.rest(since(began), self.admission.is_busy())).await;
+                // Clients add nothing to a build, so it ends at any pace. It may take hours, and they should not feel it.
+                let is_building = builds.values().any(|build| build.partitions < map.partitions.count());
+                let debt = if is_building { Backlog::default() } else { backlog };
+                tokio::time::sleep(debt.rest(since(began), self.admission.is_busy())).await;
                 continue;
             }
             if steps.iter().any(Result::is_err) {

@@ -27,8 +27,8 @@ impl Writer {
             return Err(self.disk_full());
         }
         let now = self.clock.wall_range();
-        if write.conflicts == Conflicts::Siblings && self.level().brings().lanes {
-            self.minter.lock().allow_lanes();
+        if write.conflicts == Conflicts::Siblings && self.map.borrow().level.brings().lanes {
+            self.minter.lock().allow_folding();
         }
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
