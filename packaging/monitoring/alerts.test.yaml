@@ -185,9 +185,18 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral"}', values: 21601+30x20 }
+      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral"}', values: 86401+30x20 }
       - { series: 'quoral_repair_tombstones_purged_total{job="quoral"}', values: 5+1000x20 }
-      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral-well"}', values: 0+60x20 }
+      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral-well"}', values: 30000+60x20 }
+      - { series: 'quoral_backlog_workable_seconds{work="tombstones", job="quoral-well"}', values: 30000+60x20 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTombstonesWait", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_backlog_seconds{work="tombstones", job="quoral"}', values: 21601+60x20 }
+      - { series: 'quoral_backlog_workable_seconds{work="tombstones", job="quoral"}', values: 0x20 }
     promql_expr_test:
       - { eval_time: 14m, expr: *firing, exp_samples: [] }
       - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralTombstonesWait", job="quoral"}', value: 1 }] }

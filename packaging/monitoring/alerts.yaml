@@ -169,9 +169,11 @@ groups:
           summary: "Some replicas of {{ $labels.instance }} were not proved equal in the last hour."
           runbook: docs/trouble.md#repair-is-behind
 
-      # Dead rows become due in steps of at least half an hour, so a backlog of that order is normal.
+      # Dead rows with a long TTL become due in steps of up to 19 hours, so a job that works may be behind by that much.
       - alert: QuoralTombstonesWait
-        expr: quoral_backlog_seconds{work=~"tombstones|expired items"} > 6 * 3600
+        expr: |
+          quoral_backlog_seconds{work=~"tombstones|expired items"} > 24 * 3600
+            or quoral_backlog_seconds{work=~"tombstones|expired items"} > quoral_backlog_workable_seconds + 6 * 3600
         for: 15m
         labels: { severity: warning }
         annotations:

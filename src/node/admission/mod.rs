@@ -228,7 +228,9 @@ impl Admission {
     /// against the limits, so none waits once half of a limit is in use. Otherwise the pause would make the node refuse requests.
     pub async fn wait_out_pause(&self, timeout: &mut Duration) {
         let pause = Duration::from_millis(self.pause_ms.load(Ordering::Relaxed));
-        if pause.is_zero() || self.requests() > self.requests_limit / 2 || self.bytes() > self.bytes_limit / 2
+        if pause.is_zero()
+            || self.requests() > self.present_limit() / 2
+            || self.bytes() > self.bytes_limit / 2
         {
             return;
         }
@@ -255,13 +257,18 @@ impl Admission {
         self.admit_key(&request.keyspace, request.key.partition_key(), self.usual_get())
     }
 
+    /// The limit of requests that the front ends apply now. It is lower than the configured one while the node is overloaded.
+    fn present_limit(&self) -> usize {
+        self.requests_limit.min(self.limit_now.load(Ordering::Relaxed) / 2)
+    }
+
     fn admit_key(&self, keyspace: &str, key: &[u8], bytes: usize) -> Result<Admitted<'_>, Failure> {
         let mut admitted = self.admit(bytes)?;
         // Two keys with the same hash have one share together, which does no harm.
         let mut hasher = DefaultHasher::new();
         (keyspace, key).hash(&mut hasher);
         let hash = hasher.finish();
-        let limit = self.requests_limit.min(self.limit_now.load(Ordering::Relaxed) / 2);
+        let limit = self.present_limit();
         let others = self.requests.load(Ordering::Relaxed).saturating_sub(1);
         if !self.key_shares.lock().enter(hash, others, limit) {
             self.refused_for_key.fetch_add(1, Ordering::Relaxed);

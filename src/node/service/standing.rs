@@ -202,8 +202,10 @@ impl OwnStanding {
         }
         let now = trees.clock.mono();
         if self.gathered_sizes.lock().0 <= now {
+            // Calls that come meanwhile get the old sizes.
+            self.gathered_sizes.lock().0 = now + SIZES_LAST;
             let sizes = self.of_cluster(&map).await.sizes(&map);
-            *self.gathered_sizes.lock() = (now + SIZES_LAST, sizes);
+            self.gathered_sizes.lock().1 = sizes;
         }
         self.gathered_sizes.lock().1.get(&keyspace).copied().unwrap_or_default()
     }

@@ -37,7 +37,7 @@ pub(super) fn forecast_lines(status: &proto::StatusResponse) -> String {
 /// A line for each node with old work.
 pub(super) fn backlog_lines(status: &proto::StatusResponse) -> String {
     let one = |of: &proto::JobBacklog| {
-        let waits = if of.workable_ms < BACKLOG_SHOWN_MS { " (waits for another node or site)" } else { "" };
+        let waits = if of.workable_ms < BACKLOG_SHOWN_MS { " (held up: see `quoral workers`)" } else { "" };
         format!("{} for {}{waits}", of.work, how_long(of.oldest_ms / 1_000))
     };
     lines(status, |name, trends| {
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(forecast_lines(&status), "the disk of n1 is full in about 3 days at its present growth\n");
         assert_eq!(
             backlog_lines(&status),
-            "work has been due on n1: expired items for 5 min, tombstones for 3 h (waits for another node or site)\n"
+            "work has been due on n1: expired items for 5 min, tombstones for 3 h (held up: see `quoral workers`)\n"
         );
     }
 }

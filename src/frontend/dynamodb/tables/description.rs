@@ -10,6 +10,8 @@ use crate::dynamodb::table::{Capacity, TableIndex, Units};
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::ApiError;
+use crate::security::login::{Need, Target};
+use crate::types::sizes::KeyspaceSize;
 
 /// Amazon's warm throughput of a new table. Terraform waits until a description has one.
 const DEFAULT_WARM: Units = Units { read: Some(12_000), write: Some(4_000) };
@@ -22,7 +24,7 @@ pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
 
 pub async fn of(call: &Call, table: &KnownTable) -> Value {
     let (building, size) =
-        tokio::join!(call.node.building_indexes(table.map.clone(), table.id), call.node.size_of(table.id));
+        tokio::join!(call.node.building_indexes(table.map.clone(), table.id), visible_size(call, table));
     let is_creating = table.is_restoring()
         || table.schema.indexes.iter().any(|index| !index.is_added && building.contains(&index.name));
     let mut description =
@@ -30,6 +32,17 @@ pub async fn of(call: &Call, table: &KnownTable) -> Value {
     description["ItemCount"] = size.live_rows.into();
     description["TableSizeBytes"] = size.live_bytes.into();
     description
+}
+
+/// The size tells of the items of all users. So it is zero unless the caller may read the whole table, or has the right `monitor`.
+async fn visible_size(call: &Call, table: &KnownTable) -> KeyspaceSize {
+    let read_all = Need::Read(Target { keyspace: Some(table.id), partition_key: &[] });
+    let may_see = call
+        .node
+        .guard()
+        .identify(&table.map, &call.caller)
+        .is_ok_and(|who| who.may(read_all) || who.may(Need::Monitor));
+    if may_see { call.node.size_of(table.id).await } else { KeyspaceSize::default() }
 }
 
 pub fn of_deleted(call: &Call, table: &KnownTable) -> Value {

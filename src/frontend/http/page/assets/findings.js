@@ -95,7 +95,7 @@ function ofNodes(data) {
 function ofDisks(data) {
   const { status: { nodes }, notes, details } = data;
   const crowded = nodes.filter((node) => !node.disk_full && isCrowded(data, node));
-  const fullIn = Math.min(...nodes.map((node) => node.trends?.disk_forecast?.full_in_ms ?? Infinity));
+  const fullIn = Math.min(...nodes.filter((node) => !node.disk_full).map((node) => node.trends?.disk_forecast?.full_in_ms ?? Infinity));
   const damaged = nodes.filter((node) => node.damage?.waiting || node.damage?.unreadable || node.damage?.lost_ranges);
   const heal = damaged.some((node) => node.damage?.ranges_without_copy)
     ? "No replica has all of these keys. Abandon them with `quoral give-up`, and restore them from a backup."
