@@ -59,8 +59,14 @@ impl AllProbations {
     }
 
     /// See [`Probations::cutoff`].
-    pub fn cutoff(&self, tree: TreeId, outlasts: Outlasts) -> Option<WallMs> {
-        self.of(tree.keyspace, outlasts)?.cutoff(tree.partition)
+    pub fn cutoff(&self, keyspace: KeyspaceId, outlasts: Outlasts) -> Option<WallMs> {
+        self.of(keyspace, outlasts)?.cutoff()
+    }
+
+    /// See [`Probations::is_flooded`].
+    pub fn is_flooded(&self, tree: TreeId) -> bool {
+        self.of(tree.keyspace, Outlasts::Messages)
+            .is_some_and(|probations| probations.is_flooded(tree.partition))
     }
 
     /// See [`Probations::clears`].

@@ -20,7 +20,8 @@
 //!    begins when all of them have the writes from before the probation (rule 17 of `src/feed/mirror.rs`).
 //! 4. **The first home replica asks all nodes that own or copy the partition** ([`reap`]). One agrees if it durably holds exactly this
 //!    record, which died by the cutoff of a probation that is over, and is not late for it. If all agree, each deletes the record,
-//!    unless it has changed. If a node is away, the records stay until it is back, however long that takes.
+//!    unless it has changed. The time of death is the leader's, because one version has the same on all replicas.
+//!    If a node is away, the records stay until it is back, however long that takes.
 //! 5. **A tombstone of a `cas` key must also be decided, and be older than a fence** (rule 8 of `src/quorum/cas/mod.rs`).
 //! 6. **Old messages and hints are refused.** A record that was read or made longer ago than `repair.message_age_ms` is not stored. A
 //!    hint that is older than `hints.window_ms` is stored only by a replica that has owned the key, and has purged nothing, since the

@@ -36,6 +36,11 @@ impl PurgeTimes {
         self.probation() / PROBATION_OVERLAP
     }
 
+    /// The least time between two passes over the records that had to stay.
+    pub fn pause(self) -> Duration {
+        self.probation() / 4
+    }
+
     /// The cutoff of a probation that begins at this time.
     pub fn cutoff(self, now: WallMs) -> WallMs {
         WallMs(now.0.saturating_sub(millis(self.grace)))
@@ -130,6 +135,8 @@ impl Probations {
         if self.links != mirrored.links {
             *self = Probations { links: mirrored.links.clone(), ..Probations::default() };
         }
+        // No mark would pass a probation that has begun while the clock was ahead.
+        self.kept.retain(|probation| probation.waits_since.is_some() || probation.began_by_wall <= now.wall);
         let has_room = self.kept.len() < PROBATIONS_KEPT;
         if has_room
             && self.kept.back().is_none_or(|newest| newest.began + length / PROBATION_OVERLAP <= now.mono)
@@ -174,20 +181,24 @@ impl Probations {
         }
     }
 
-    /// The cutoff of the newest probation that is over. `None` if there is none, or if the whole tree is late for it.
-    pub fn cutoff(&self, partition: PartitionId) -> Option<WallMs> {
+    /// The cutoff of the newest probation that is over, if there is one.
+    pub fn cutoff(&self) -> Option<WallMs> {
         if is_skipped() {
             return Some(WallMs(u64::MAX));
         }
-        let is_late = self.late.get(&partition).is_some_and(|late| late.whole_tree.is_some());
-        let oldest = self.kept.front()?;
-        (oldest.is_over && !is_late).then_some(oldest.cutoff)
+        self.kept.front().filter(|oldest| oldest.is_over).map(|oldest| oldest.cutoff)
+    }
+
+    /// Whether all records of the tree count as late.
+    pub fn is_flooded(&self, partition: PartitionId) -> bool {
+        self.late.get(&partition).is_some_and(|late| late.whole_tree.is_some())
     }
 
     /// Whether the record under this key, if it was dead by this time, has been stored for a whole probation. Ask after reading it.
     pub fn clears(&self, partition: PartitionId, storage_key: &[u8], dead_by: WallMs) -> bool {
-        let is_late = |late: &Late| late.records.contains_key(&hash_of(storage_key)) && !is_skipped();
-        Some(dead_by) <= self.cutoff(partition) && !self.late.get(&partition).is_some_and(is_late)
+        let is_noted = |late: &Late| late.records.contains_key(&hash_of(storage_key));
+        let is_late = self.is_flooded(partition) || self.late.get(&partition).is_some_and(is_noted);
+        Some(dead_by) <= self.cutoff() && (!is_late || is_skipped())
     }
 }
 
@@ -239,6 +250,20 @@ mod tests {
             assert!(stored.iter().all(|(key, (dead_since, _))| probations.clears(TREE, key, *dead_since)));
             assert!(probations.late.is_empty() && probations.kept.len() <= PROBATION_OVERLAP as usize + 2);
         }
+    }
+
+    #[test]
+    fn probations_that_began_while_the_clock_was_ahead_keep_no_others_from_beginning() {
+        let mut probations = Probations::default();
+        let marked =
+            |mark| Mirrored { links: vec![LinkId(1)], mark: Some(WallMs(mark)), skew: Duration::ZERO };
+        for mono in (0..10_000).step_by(100) {
+            advance(&mut probations, mono, 9_000_000 + mono, &marked(10_000));
+        }
+        for mono in (10_000..12_000).step_by(100) {
+            advance(&mut probations, mono, 10_000 + mono, &marked(10_000 + mono));
+        }
+        assert!(probations.cutoff().is_some());
     }
 
     #[test]

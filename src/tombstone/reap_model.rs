@@ -138,7 +138,7 @@ impl Model {
             Effect::Ask(node) => {
                 let Replica { record, probations } = &world.replicas[node.0 as usize];
                 match *record {
-                    _ if probations.cutoff(TREE) < Some(self.dead_since()) => Event::NotYet(node),
+                    _ if probations.cutoff() < Some(self.dead_since()) => Event::NotYet(node),
                     DEAD if probations.clears(TREE, b"key", self.dead_since()) => {
                         Event::Judged(node, vec![Verdict::Agrees])
                     }
@@ -195,7 +195,7 @@ impl Model {
         let first = &world.replicas[0];
         if world.leader.is_some() {
             then(&|world| step(world, Event::Failed(NodeId(1))));
-        } else if first.record == DEAD && first.probations.cutoff(TREE).is_some() {
+        } else if first.record == DEAD && first.probations.cutoff().is_some() {
             then(&|world| self.begin(world));
         }
         for sent @ (is_awaited, request) in &world.requests {

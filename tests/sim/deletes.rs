@@ -8,17 +8,25 @@ use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
+use quoral::node::store::job::{Incoming, Job, Origin};
 use quoral::replica::stored;
 use quoral::ring::layout::Member;
 use quoral::ring::preflist::homes;
 use quoral::ring::transition::plans::StagedChange;
 use quoral::ring::transition::staging::ClusterEdit;
-use quoral::storage::Storage;
+use quoral::storage::{Storage, schema};
 use quoral::telemetry::workers::Work;
 use quoral::tombstone::dead_index::DeadPage;
-use quoral::types::key::Position;
+use quoral::types::ids::{MapVersion, Nonce};
+use quoral::types::key::{Key, Position};
+use quoral::types::limits::LATE_RECORDS;
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
+use quoral::version::cas::receipts::Receipts;
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
+use quoral::version::codec;
+use quoral::version::hlc::Stamp;
+use quoral::version::record::Record;
 
 use crate::canaries::has_canaries;
 use crate::check::state::{g5_purged, holding};
@@ -437,6 +445,46 @@ fn a_cas_value_that_expires_is_purged_after_one_grace() {
         }
         records(cluster) == [0; 3]
     });
+}
+
+/// Each tombstone of former owners needs a new version, which is late on all replicas. That must not keep the leader from going on.
+#[test]
+fn tombstones_of_former_owners_need_one_more_probation_however_many_they_are() {
+    apart!();
+    let space = Arc::new(Space { name: "cas".into(), conflicts: Conflicts::Cas, ..default_space(3) });
+    let mut cluster = cluster(3, 0, &space, Upkeep { interval_ms: 0, ..HASTY }, None);
+    run(&mut cluster, 4_000);
+    let keyspace = cluster.first_map.keyspace("cas").expect("it is in the first map").id;
+    let partition = cluster.first_map.partitions.of(Position::of("cas", b"k"));
+    let record = Arc::new(Record::Cas(Arc::new(CasVersion {
+        ballot: CasBallot { epoch: MapVersion(0), number: BallotNumber(1), process: Nonce(1), sequel: 0 },
+        is_vote: false,
+        register: Register { stamp: Stamp::at(WallMs(EPOCH_MS - 60_000)), ..Register::ABSENT },
+        receipts: Receipts::default(),
+    })));
+    let count = 4 * LATE_RECORDS;
+    for number in 0..count {
+        let key = Key::new(&b"k"[..], number.to_be_bytes().to_vec()).expect("a valid key");
+        for host in &cluster.hosts {
+            let incoming = Incoming {
+                storage_key: schema::record_key(partition, keyspace, &key),
+                record: record.clone(),
+                bytes: codec::encode_record(&record).into(),
+                origin: Origin::Copy,
+                old_hint: None,
+                entry: None,
+            };
+            host.service()
+                .expect("it runs")
+                .coordinator
+                .committer
+                .submit(Job::Apply(incoming, Box::new(drop)));
+        }
+        if number % 256 == 0 {
+            run(&mut cluster, 5);
+        }
+    }
+    step_until(&mut cluster, "the purge", 9_000, |cluster| cluster.purged() == count as u64);
 }
 
 /// While all disks are full, deletes work and tombstones are purged, but puts fail. They work again when

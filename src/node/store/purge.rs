@@ -11,7 +11,7 @@ use super::job::Purge;
 use super::writer::{Writer, load_cause};
 use crate::canary::{self, Canary};
 use crate::replica::last_purge;
-use crate::replica::stored::{self, LoadError, Previous};
+use crate::replica::stored::{self, LoadError, Previous, Stored};
 use crate::storage::{Batch, Storage, schema};
 use crate::tombstone::all_probations::{AllProbations, Outlasts};
 use crate::tombstone::dead_index::{self, DeadEntry};
@@ -61,19 +61,23 @@ impl Committer {
         Ok(verdicts)
     }
 
-    /// The answer of a voter, by rule 4. `None` if none of its probations covers the records yet. Then nothing is read.
+    /// The answer of a voter, by rule 4. `None` if only time can help these records and all younger ones of the tree.
     pub async fn judge(
         &self,
         tree: TreeId,
         records: Arc<[DeadRecord]>,
         epoch: MapVersion,
     ) -> Result<Option<Vec<Verdict>>, Cause> {
-        let youngest = records.iter().map(|dead| dead.listed_at).max();
-        if self.probations().lock().cutoff(tree, Outlasts::Messages) < youngest {
+        let oldest = records.iter().map(|dead| dead.listed_at).min();
+        if self.probations().lock().cutoff(tree.keyspace, Outlasts::Messages) < oldest {
             return Ok(None);
         }
         let mut verdicts = self.holds(records.clone(), epoch).await?;
         let probations = self.probations().lock();
+        // The leader must go on sending what this node lacks. Otherwise it could send only a few records in each probation.
+        if probations.is_flooded(tree) && !verdicts.contains(&Verdict::Lacks) {
+            return Ok(None);
+        }
         for (verdict, dead) in verdicts.iter_mut().zip(&*records) {
             if !probations.clears(&dead.storage_key, dead.listed_at, Outlasts::Messages) {
                 *verdict = Verdict::Late.min(*verdict);
@@ -84,13 +88,15 @@ impl Committer {
 }
 
 impl Writer {
-    /// An `lww` record is not read if the stamp cache or its head names the version.
+    /// `None` also for a record that never dies. But an `lww` record is not read if the stamp cache or its head names the version.
     fn held(&self, storage: &dyn Storage, storage_key: &[u8]) -> Result<Option<Held>, LoadError> {
         let previous = stored::previous(storage, storage_key, self.cached_version(storage_key))?;
         if let Previous::Version(order) = previous {
             return Ok(Some(Held { digest: Digest::of_lww(order), voted_in: None }));
         }
-        Ok(previous.load(storage, storage_key)?.map(|stored| {
+        let may_die =
+            |stored: &Stored| stored.record.dead_since().is_some() || canary::is_on(Canary::PurgedBlindly);
+        Ok(previous.load(storage, storage_key)?.filter(may_die).map(|stored| {
             let vote = stored.record.cas().ok().filter(|version| version.is_vote);
             Held { digest: stored.record.digest(), voted_in: vote.map(|version| version.ballot.epoch) }
         }))

@@ -45,7 +45,7 @@ impl Scripted for Replica {
             ["flood", ..] => {
                 (0..=LATE_RECORDS).for_each(|key| probations.note(TREE, &key.to_be_bytes(), time("dead")))
             }
-            ["ask", ..] if probations.cutoff(TREE) < Some(time("dead")) => return vec!["not yet".into()],
+            ["ask", ..] if probations.cutoff() < Some(time("dead")) => return vec!["not yet".into()],
             ["ask", key, ..] if probations.clears(TREE, key.as_bytes(), time("dead")) => {
                 return vec!["agrees".into()];
             }

@@ -21,12 +21,24 @@ use crate::types::ids::TreeId;
 struct Sorted {
     /// The record is gone, has no time of death, or has a later entry.
     stale: Vec<DeadEntry>,
-    /// The keys of `cas` values that the expiry has missed. Each must become a tombstone first (rule 12 of `src/quorum/cas/mod.rs`).
-    expired: Vec<Vec<u8>>,
+    /// The keys of `cas` records that need a new version first: values that the expiry has missed, and versions of former owners (rules
+    /// 11 and 12 of `src/quorum/cas/mod.rs`). No voter is asked, so the late records that this makes don't keep it from going on.
+    unsettled: Vec<Vec<u8>>,
     candidates: Vec<Candidate>,
 }
 
-fn sort(committer: &Committer, storage: &dyn Storage, entries: &[DeadEntry], is_ledger: bool) -> Sorted {
+fn sort(
+    committer: &Committer,
+    storage: &dyn Storage,
+    map: &ClusterMap,
+    tree: TreeId,
+    entries: &[DeadEntry],
+) -> Sorted {
+    if map.has_dropped(tree.keyspace) {
+        return Sorted { stale: entries.to_vec(), ..Sorted::default() };
+    }
+    let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
+    let epoch = map.owners_of(tree).map(|owners| owners.epoch);
     let mut sorted = Sorted::default();
     for entry @ DeadEntry { listed_at, storage_key } in entries {
         // A damaged record must be healed first.
@@ -43,8 +55,9 @@ fn sort(committer: &Committer, storage: &dyn Storage, entries: &[DeadEntry], is_
         let version = record.cas().ok();
         let answers_repeats = is_ledger || version.is_some_and(|version| version.receipts.pinned() > 0);
         // An expired record of the ledger never becomes a tombstone. If it comes back, it only answers repeats for longer.
-        if version.is_some() && record.has_value() && !is_ledger {
-            sorted.expired.push(storage_key.clone());
+        let needs_tombstone = record.has_value() && !is_ledger;
+        if version.is_some_and(|version| needs_tombstone || Some(version.ballot.epoch) < epoch) {
+            sorted.unsettled.push(storage_key.clone());
         } else if !answers_repeats
             || committer.probations().lock().clears(storage_key, *listed_at, Outlasts::Repeats)
         {
@@ -66,6 +79,8 @@ fn sort(committer: &Committer, storage: &dyn Storage, entries: &[DeadEntry], is_
 pub(super) struct Worked {
     /// How many entries have been dealt with.
     pub done: usize,
+    /// How many of them by a new version, which a later pass finds.
+    pub settled: usize,
     pub outcome: Outcome,
 }
 
@@ -77,15 +92,11 @@ pub(super) async fn work_off(
     entries: Vec<DeadEntry>,
     leads: bool,
 ) -> Worked {
-    let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
-    let is_dropped = map.has_dropped(tree.keyspace);
-    let read = parts.committer.read_in_background(move |committer, storage| {
-        if is_dropped {
-            return Sorted { stale: entries.clone(), ..Sorted::default() };
-        }
-        sort(committer, storage, &entries, is_ledger)
-    });
-    let Sorted { stale, expired, candidates } = read.await;
+    let known = map.clone();
+    let read = parts
+        .committer
+        .read_in_background(move |committer, storage| sort(committer, storage, &known, tree, &entries));
+    let Sorted { stale, unsettled, candidates } = read.await;
     let unlist = async {
         let count = stale.len();
         let is_done =
@@ -93,12 +104,12 @@ pub(super) async fn work_off(
         if is_done { count } else { 0 }
     };
     if !leads {
-        return Worked { done: unlist.await, outcome: Outcome::Purged(0) };
+        return Worked { done: unlist.await, settled: 0, outcome: Outcome::Purged(0) };
     }
-    let expire = settle(parts, map, expired.iter().map(Vec::as_slice).collect());
+    let settling = settle(parts, map, unsettled.iter().map(Vec::as_slice).collect());
     let reap = Leader { parts, fence, map: map.clone(), tree, candidates }.run();
-    let (unlisted, expired, outcome) = tokio::join!(unlist, expire, reap);
+    let (unlisted, settled, outcome) = tokio::join!(unlist, settling, reap);
     let purged = if let Outcome::Purged(purged) = outcome { purged } else { 0 };
     parts.consensus.acceptor.metrics.repair.tombstones_purged.inc_by(purged as u64);
-    Worked { done: unlisted + expired + purged, outcome }
+    Worked { done: unlisted + settled + purged, settled, outcome }
 }

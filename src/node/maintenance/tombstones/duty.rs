@@ -19,7 +19,8 @@ pub(super) struct Duty {
 }
 
 impl ReaperParts {
-    pub(super) fn duty(&self, map: &ClusterMap, tree: TreeId) -> Duty {
+    /// `stalled` are nodes whose links are up, but whose answers have lately not come.
+    pub(super) fn duty(&self, map: &ClusterMap, tree: TreeId, stalled: &BTreeSet<NodeId>) -> Duty {
         if map.has_dropped(tree.keyspace) {
             return Duty { until: Some(WallMs(u64::MAX)), ..Duty::default() };
         }
@@ -33,11 +34,13 @@ impl ReaperParts {
         if canary::is_on(Canary::PurgedUnasked) {
             return Duty { leads: true, until: Some(WallMs(u64::MAX)), ..Duty::default() };
         }
-        let waits_for = BTreeSet::from_iter(voters.nodes.into_iter().filter(|node| !self.can_vote(*node)));
+        let waits_for = BTreeSet::from_iter(
+            voters.nodes.into_iter().filter(|node| stalled.contains(node) || !self.can_vote(*node)),
+        );
         let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
         let outlasts = if is_ledger { Outlasts::Repeats } else { Outlasts::Messages };
         let until = if waits_for.is_empty() {
-            self.committer.probations().lock().cutoff(tree, outlasts)
+            self.committer.probations().lock().cutoff(tree.keyspace, outlasts)
         } else {
             None
         };

@@ -29,9 +29,6 @@ use crate::types::limits::{SWEEP_BYTES, TIMEOUT_DEFAULT};
 use crate::version::cas::version::BallotNumber;
 use crate::version::codec;
 
-/// The longest time that a peer may take for an answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-
 /// A dead record of this node. Its value is not kept, because it is seldom needed.
 pub(super) struct Candidate {
     pub dead: DeadRecord,
@@ -87,11 +84,6 @@ impl Leader<'_> {
         Some((plan, voters.version))
     }
 
-    /// After this time a peer refuses a request.
-    fn within(&self) -> Duration {
-        ANSWER_WITHIN.min(self.parts.times.message_age)
-    }
-
     fn records(&self, positions: impl IntoIterator<Item = usize>) -> Vec<DeadRecord> {
         positions.into_iter().map(|at| self.candidates[at].dead.clone()).collect()
     }
@@ -143,7 +135,7 @@ impl Leader<'_> {
             return self.parts.committer.judge(self.tree, records.into(), owners.epoch).await.ok();
         }
         let request = BasedOn { owners, request: JudgeDead(DeadRecords { tree: self.tree, records }) };
-        self.parts.consensus.links.ask(node, request, self.within()).await.ok()
+        self.parts.consensus.links.ask(node, request, self.parts.answer_within()).await.ok()
     }
 
     async fn purge(&self, node: NodeId, records: Vec<DeadRecord>, owners: OwnersVersion) -> Option<usize> {
@@ -156,7 +148,7 @@ impl Leader<'_> {
             return self.parts.committer.purge(Purge::of(records), Some(condition)).await.ok();
         }
         let request = BasedOn { owners, request: PurgeDead(DeadRecords { tree: self.tree, records }) };
-        self.parts.consensus.links.ask(node, request, self.within()).await.ok()
+        self.parts.consensus.links.ask(node, request, self.parts.answer_within()).await.ok()
     }
 
     /// Sends many records at a time, so that they share a sync. A later pass finds out whether they have arrived.
@@ -164,7 +156,7 @@ impl Leader<'_> {
         let largest = lacking.iter().map(|at| self.candidates[*at].bytes).max().unwrap_or(0);
         for some in self.records(lacking).chunks(1 + SWEEP_BYTES / (1 + largest)) {
             let some = some.to_vec();
-            let until = self.parts.clock.mono() + self.within();
+            let until = self.parts.clock.mono() + self.parts.answer_within();
             let stores = self.parts.committer.read_in_background(move |_, storage| {
                 let store = |dead: &DeadRecord| {
                     let record = stored::load(storage, &dead.storage_key).ok()??.record;
@@ -179,8 +171,9 @@ impl Leader<'_> {
             let mut answers = Vec::new();
             for request in stores.await {
                 let links = &self.parts.consensus.links;
-                let Ok(sent) =
-                    links.ask_patiently(node, BasedOn { owners, request }, until, self.within()).await
+                let Ok(sent) = links
+                    .ask_patiently(node, BasedOn { owners, request }, until, self.parts.answer_within())
+                    .await
                 else {
                     return;
                 };

@@ -36,16 +36,17 @@ use crate::tombstone::walk::{Stride, Walk};
 use crate::types::backlog::Backlog;
 use crate::types::ids::{NodeId, TreeId};
 use crate::types::limits::{REAP_RECORDS, REAPS_AT_ONCE, SWEEP_REST_MAX};
-use crate::types::time::{WallMs, millis};
-
-/// How many passes begin while a probation lasts, unless many entries wait.
-const PASSES_PER_PROBATION: u32 = 4;
+use crate::types::time::{Mono, WallMs, millis};
 
 /// What one pass has found.
 #[derive(Default)]
 struct Pass {
     /// The trees that must wait for the next pass, by the answers of their voters. Each has the nodes that have failed.
     held_up: BTreeMap<TreeId, BTreeSet<NodeId>>,
+    /// The voters that have let a request time out. All of their trees wait, or each would cost that time.
+    stalled: BTreeSet<NodeId>,
+    /// When the voters that have failed are asked again, if the pass lasts that long.
+    retry_at: Option<Mono>,
     /// For the trees that others lead, how many records were still there.
     unpurged: BTreeMap<TreeId, usize>,
     due: DueTombstones,
@@ -61,23 +62,33 @@ impl Pass {
         }
     }
 
-    /// Notes what came of a batch, of which `left` entries remain.
-    fn note(&mut self, batch: &Batch, left: usize, outcome: Outcome) {
-        let waits_for = match outcome {
-            Outcome::WaitsFor(node) => BTreeSet::from([node]),
-            Outcome::Purged(_) | Outcome::TooEarly => BTreeSet::new(),
+    /// Notes what came of a batch. Returns how many of its entries remain.
+    fn note(&mut self, batch: &Batch, Worked { done, settled, outcome }: Worked) -> usize {
+        let left = batch.entries.saturating_sub(done);
+        let (is_held_up, waits_for) = match outcome {
+            Outcome::WaitsFor(node) => (true, BTreeSet::from([node])),
+            Outcome::TooEarly => (settled == 0, BTreeSet::new()),
+            Outcome::Purged(_) if batch.leads => (false, BTreeSet::new()),
+            Outcome::Purged(_) => {
+                // So many records show that the leader is behind. The younger ones need not be read either.
+                let unpurged = self.unpurged.entry(batch.tree).or_default();
+                *unpurged += left;
+                (*unpurged >= REAP_RECORDS, BTreeSet::new())
+            }
         };
-        let is_held_up = if batch.leads {
+        if batch.leads {
             self.leave(left, batch.oldest, &waits_for);
-            !matches!(outcome, Outcome::Purged(_))
-        } else {
-            // So many records show that the leader is behind. The younger ones need not be read either.
-            let unpurged = self.unpurged.entry(batch.tree).or_default();
-            *unpurged += left;
-            *unpurged >= REAP_RECORDS
-        };
+        }
         if is_held_up {
             self.held_up.insert(batch.tree, waits_for);
+        }
+        left
+    }
+
+    fn forget_old_failures(&mut self, now: Mono) {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.held_up.retain(|_, failed| failed.is_empty());
+            self.stalled.clear();
         }
     }
 }
@@ -103,7 +114,7 @@ impl Reaper {
     /// Makes the job, and a view of the tombstones that are due.
     pub fn new(parts: ReaperParts) -> (Reaper, watch::Receiver<DueTombstones>) {
         let (due, seen) = watch::channel(DueTombstones::default());
-        let walk = Walk::new(parts.clock.mono(), parts.times.probation() / PASSES_PER_PROBATION);
+        let walk = Walk::new(parts.clock.mono(), parts.times.pause());
         (
             Reaper {
                 parts: Arc::new(parts),
@@ -133,6 +144,7 @@ impl Reaper {
             if self.walk.begins_pass(began) {
                 self.pass = Pass::default();
             }
+            self.pass.forget_old_failures(began);
             let horizon = parts.times.horizon(parts.clock.wall_range().earliest);
             let stride = match self.stride(horizon).await {
                 Ok(stride) => stride,
@@ -192,12 +204,12 @@ impl Reaper {
         let parts = self.parts.clone();
         let from = self.walk.position().to_vec();
         let held_up = self.pass.held_up.clone();
-        let pause = parts.times.probation() / PASSES_PER_PROBATION;
-        let leaders_have_passed = WallMs(horizon.0.saturating_sub(millis(pause)));
+        let stalled = self.pass.stalled.clone();
+        let leaders_have_passed = WallMs(horizon.0.saturating_sub(millis(parts.times.pause())));
         let read = self.parts.committer.read_in_background(move |_, storage| {
             let map = parts.consensus.maps.current();
             let duty = |tree: &TreeId| {
-                let duty = parts.duty(&map, *tree);
+                let duty = parts.duty(&map, *tree, &stalled);
                 match held_up.get(tree) {
                     Some(failed) => Duty { until: None, waits_for: &duty.waits_for | failed, ..duty },
                     None if duty.leads => duty,
@@ -237,7 +249,7 @@ impl Reaper {
         let mut running = Vec::new();
         for (tree, entries) in batches {
             // A voter may have failed, or the owners may have changed, since the page was read.
-            let Duty { leads, until, waits_for } = parts.duty(&map, *tree);
+            let Duty { leads, until, waits_for } = parts.duty(&map, *tree, &self.pass.stalled);
             let batch = Batch { tree: *tree, leads, entries: entries.len(), oldest: entries[0].listed_at };
             let failed = self.pass.held_up.get(tree);
             if until.is_some() && failed.is_none() {
@@ -248,11 +260,18 @@ impl Reaper {
                 self.pass.leave(batch.entries, batch.oldest, &waits_for);
             }
         }
-        for (batch, Worked { done, outcome }) in begun.iter().zip(join_all(running).await) {
-            let left = batch.entries.saturating_sub(done);
-            stride.has_worked |= batch.leads && done > 0;
-            stride.read_in_vain += left;
-            self.pass.note(batch, left, outcome);
+        let began = parts.clock.mono();
+        let results = join_all(running).await;
+        let now = parts.clock.mono();
+        for (batch, worked) in begun.iter().zip(results) {
+            if let Outcome::WaitsFor(node) = worked.outcome {
+                self.pass.retry_at.get_or_insert(now + parts.times.pause());
+                if began + parts.answer_within() <= now {
+                    self.pass.stalled.insert(node);
+                }
+            }
+            stride.has_worked |= batch.leads && worked.done > 0;
+            stride.read_in_vain += self.pass.note(batch, worked);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::node::admission::Admission;
 use crate::node::cluster::site_marks::KnownMarks;
@@ -10,6 +11,9 @@ use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::tombstone::probation::{Now, PurgeTimes};
 use crate::types::ids::NodeId;
+
+/// The longest time that a peer may take for an answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 pub struct ReaperParts {
     pub me: NodeId,
@@ -24,7 +28,12 @@ pub struct ReaperParts {
 }
 
 impl ReaperParts {
-    /// Runs for as long as the node does. It is a task of its own, because other leaders must not wait while this one waits for an answer.
+    /// After this time a peer refuses a request.
+    pub(super) fn answer_within(&self) -> Duration {
+        ANSWER_WITHIN.min(self.times.message_age)
+    }
+
+    /// Runs for as long as the node does. It runs beside the purge, because other leaders must not wait while this one waits for an answer.
     pub async fn keep_probations(self: Arc<Self>) {
         let mut maps = self.consensus.maps.watch();
         loop {
