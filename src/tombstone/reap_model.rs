@@ -2,12 +2,13 @@
 //! real machine of the leader. A record is a number, and a merge keeps the greater one: nothing, the old value, its tombstone, a new
 //! value. At the start two replicas have acknowledged the tombstone.
 //!
-//! Whoever holds a version sends it to everybody all the time. Such a message arrives often or never, until the end of the next tick.
-//! That stands for read repair, anti-entropy and transfers. A request to purge may arrive at any later time, or never.
+//! Whoever holds a version sends it to everybody all the time. Such a message arrives often or never, for two more ticks. A probation is just long enough for that.
+//! That stands for read repair, anti-entropy and transfers. A request to purge may arrive at any later time, often or never.
+//! That covers all later passes, so none is begun.
 //!
 //! The models in `tests/rooms/model` have the rest: `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const OLD: u8 = 1;
 const DEAD: u8 = 2;
 const NEW: u8 = 3;
 const TICK: Duration = Duration::from_secs(1);
-/// That is enough for a probation that a late record has spoilt, and for another one.
-const TICKS: u64 = 5;
+/// That is enough for a restart, for a probation that a late record has spoilt, and for another one.
+const TICKS: u64 = 8;
 const TREE: PartitionId = PartitionId(0);
 const BACK: &str = "the deleted value is back";
 const LOST: &str = "a later write is lost";
@@ -38,7 +39,7 @@ enum Bug {
     LateNotNoted,
     /// Rule 2: a restart discards the notes, but not the probations.
     ProbationOutlivesRestart,
-    /// Rule 3: a probation lasts no longer than a message lives.
+    /// Rule 3: a probation is one tick shorter.
     ShortProbation,
     /// Rule 4 (known failure F01).
     OneIsNotAsked,
@@ -74,8 +75,10 @@ struct World {
     /// For each version, the first tick in which no message has it any more.
     flies_until: [u64; 4],
     leader: Option<Reap>,
-    /// The requests that are on their way. Those of an earlier leader get no answer.
-    requests: BTreeSet<(bool, Effect)>,
+    /// The voters whose question is on its way.
+    asked: BTreeSet<NodeId>,
+    /// The voters that were told to purge.
+    told: BTreeSet<NodeId>,
     /// Whether the restart or the write of the scene has happened, or the target of its hint has purged.
     is_spent: bool,
 }
@@ -133,29 +136,31 @@ impl Model {
         step(world, Event::Start);
     }
 
-    fn answer(self, world: &mut World, request: &Effect) -> Event {
-        match *request {
-            Effect::Ask(node) => {
-                let Replica { record, probations } = &world.replicas[node.0 as usize];
-                match *record {
-                    _ if probations.cutoff() < Some(self.dead_since()) => Event::NotYet(node),
-                    DEAD if probations.clears(TREE, b"key", self.dead_since()) => {
-                        Event::Judged(node, vec![Verdict::Agrees])
-                    }
-                    DEAD => Event::Judged(node, vec![Verdict::Late]),
-                    _ => Event::Judged(node, vec![Verdict::Lacks]),
-                }
-            }
-            Effect::Purge(node, _) => {
-                let record = &mut world.replicas[node.0 as usize].record;
-                if *record == DEAD || self.has(Bug::BlindPurge) {
-                    *record = NOTHING;
-                    world.is_spent |= self.scene == Scene::OldHint && node == NodeId(2);
-                }
-                Event::Purged(node, 1)
-            }
-            _ => unreachable!("no other request is sent"),
+    fn judge(self, world: &mut World, node: NodeId) {
+        let Replica { record, probations } = &world.replicas[node.0 as usize];
+        let verdict = match *record {
+            DEAD if probations.clears(TREE, b"key", self.dead_since()) => Verdict::Agrees,
+            DEAD => Verdict::Late,
+            _ => Verdict::Lacks,
+        };
+        let is_early = probations.cutoff() < Some(self.dead_since());
+        world.asked.remove(&node);
+        step(world, if is_early { Event::NotYet(node) } else { Event::Judged(node, vec![verdict]) });
+        // Nothing should come of this purge any more, so the other answers need not be tried in each order.
+        while verdict != Verdict::Agrees
+            && let Some(other) = world.asked.first().copied()
+        {
+            self.judge(world, other);
         }
+    }
+
+    fn purge(self, world: &mut World, node: NodeId) {
+        let record = &mut world.replicas[node.0 as usize].record;
+        if *record == DEAD || self.has(Bug::BlindPurge) {
+            *record = NOTHING;
+            world.is_spent |= self.scene == Scene::OldHint && node == NodeId(2);
+        }
+        step(world, Event::Purged(node, 1));
     }
 
     /// Calls `then` with each change that can follow this state.
@@ -193,19 +198,15 @@ impl Model {
             then(&|world| self.store(&mut world.replicas[2], OLD));
         }
         let first = &world.replicas[0];
-        if world.leader.is_some() {
-            then(&|world| step(world, Event::Failed(NodeId(1))));
-        } else if first.record == DEAD && first.probations.cutoff().is_some() {
+        let is_ready = first.record == DEAD && first.probations.cutoff().is_some();
+        if is_ready && world.leader.is_none() && world.told.is_empty() {
             then(&|world| self.begin(world));
         }
-        for sent @ (is_awaited, request) in &world.requests {
-            then(&|world| {
-                world.requests.remove(sent);
-                let event = self.answer(world, request);
-                if *is_awaited {
-                    step(world, event);
-                }
-            });
+        for node in &world.asked {
+            then(&|world| self.judge(world, *node));
+        }
+        for node in &world.told {
+            then(&|world| self.purge(world, *node));
         }
     }
 
@@ -222,7 +223,7 @@ impl Model {
 
     /// Returns how many states there are, and in how many of them the record is gone.
     fn explore(self) -> Result<(usize, usize), (&'static str, Box<World>)> {
-        let mut queue = VecDeque::new();
+        let mut open = Vec::new();
         for third in [NOTHING, OLD, DEAD] {
             // It makes no difference which of the two followers lacks the tombstone.
             for lacking in [0, 2] {
@@ -231,12 +232,12 @@ impl Model {
                     replica.record = if at == lacking { third } else { DEAD };
                     self.advance(&mut replica.probations, at, 0);
                 }
-                queue.push_back(sending(world));
+                open.push(sending(world));
             }
         }
         let mut seen = HashSet::new();
         let mut gone = 0;
-        while let Some(world) = queue.pop_front() {
+        while let Some(world) = open.pop() {
             if let Some(problem) = self.problem(&world) {
                 return Err((problem, Box::new(world)));
             }
@@ -248,7 +249,7 @@ impl Model {
                 let mut hasher = DefaultHasher::new();
                 next.hash(&mut hasher);
                 if seen.insert(hasher.finish()) {
-                    queue.push_back(next);
+                    open.push(next);
                 }
             });
             assert!(seen.len() < 1_000_000, "too many states");
@@ -257,23 +258,26 @@ impl Model {
     }
 }
 
+/// Lets each replica send its record, and drops what can't matter any more.
 fn sending(mut world: World) -> World {
+    if !world.told.is_empty() {
+        world.replicas.iter_mut().for_each(|replica| replica.probations = Probations::default());
+    }
     for until in &mut world.flies_until {
         if *until <= world.tick {
             *until = 0;
         }
     }
     for replica in world.replicas.iter().filter(|replica| replica.record != NOTHING) {
-        world.flies_until[usize::from(replica.record)] = world.tick + 2;
+        world.flies_until[usize::from(replica.record)] = world.tick + 3;
     }
     world
 }
 
-/// Ends a leader. Its requests to purge may still arrive.
+/// Ends the leader. Its requests to purge may still arrive.
 fn end(world: &mut World) {
     world.leader = None;
-    let purges = world.requests.iter().filter(|(_, request)| matches!(request, Effect::Purge(..)));
-    world.requests = purges.map(|(_, request)| (false, request.clone())).collect();
+    world.asked.clear();
 }
 
 fn step(world: &mut World, event: Event) {
@@ -283,9 +287,10 @@ fn step(world: &mut World, event: Event) {
     for effect in effects {
         match effect {
             Effect::Finish(_) => end(world),
-            // The leader sends its record all the time anyway.
-            Effect::Push(..) => {}
-            request => _ = world.requests.insert((true, request)),
+            Effect::Ask(node) => _ = world.asked.insert(node),
+            Effect::Purge(node, _) => _ = world.told.insert(node),
+            // The leader sends its record all the time anyway, and this is no `cas` key.
+            Effect::Push(..) | Effect::Settle(_) | Effect::Fence(_) => {}
         }
     }
 }
@@ -295,18 +300,12 @@ fn assert_sound(scene: Scene) {
     let (states, gone) =
         explored.unwrap_or_else(|(problem, world)| panic!("{scene:?}: {problem}: {world:#?}"));
     println!("{scene:?}: {states} states");
-    assert!(states > 1_000 && gone > 0, "{scene:?}: the record is gone in {gone} of {states} states");
+    assert!(states > 200 && gone > 0, "{scene:?}: the record is gone in {gone} of {states} states");
 }
 
 #[test]
-fn a_wrong_clock_purges_nothing_early() {
-    assert_sound(Scene::WrongClock);
-}
-
-#[test]
-#[ignore = "long: ./check full runs it"]
 fn f01_nothing_that_can_happen_brings_a_deleted_value_back() {
-    for scene in [Scene::Restart, Scene::NewWrite, Scene::OldHint] {
+    for scene in [Scene::Restart, Scene::NewWrite, Scene::OldHint, Scene::WrongClock] {
         assert_sound(scene);
     }
 }
