@@ -138,13 +138,15 @@ def run_cassandra(run: Run, settings: Settings, options: Mapping[str, object]) -
         cluster.favour_compilers(15)
         before = cluster.usage()
         for number, sample in enumerate(send(cluster, "cassandra", settings, options), 1):
+            if number == 3 * settings.windows:
+                compiling = cassandra.compilers_share(cluster.usage().since(before))
+                sample["is_warm"] = compiling <= cassandra.FLAT
+                warning = "" if sample["is_warm"] else "NOT WARM: "
+                print(f"=> cassandra: {warning}the compilers took {compiling:.1%} of the CPU time in the last third")
             yield sample
             if number == 2 * settings.windows:
                 cluster.favour_compilers(0)
                 before = cluster.usage()
-        compiling = cassandra.compilers_share(cluster.usage().since(before))
-        warning = "NOT WARM: " if compiling > cassandra.FLAT else ""
-        print(f"=> cassandra: {warning}the compilers took {compiling:.1%} of the processor time in the last third")
 
 
 def save(interface: str, settings: Settings, runs: Mapping[str, Samples]) -> None:
