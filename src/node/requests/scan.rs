@@ -135,6 +135,15 @@ struct Progress {
     finished: usize,
 }
 
+/// What the reads of one round trip have in common.
+struct Fetch {
+    stride: Stride,
+    /// How many rows the client's page lacks.
+    wanted: usize,
+    /// The time by which values count as expired.
+    now: WallMs,
+}
+
 /// The result of reading one page of a partition.
 struct Fetched {
     page: RecordPage,
@@ -229,9 +238,11 @@ impl Coordinator {
         let mut rows = Rows::new(&request.keyspace);
         loop {
             let asked = route.clone();
-            let size = (&stride.clone(), progress.most - progress.entries.len());
+            let now = self.expired_by(&route);
+            let fetch =
+                &Fetch { stride: stride.clone(), wanted: progress.most - progress.entries.len(), now };
             let read =
-                |(partition, after)| self.partition_page(&request, &asked, partition, after, size, deadline);
+                |(partition, after)| self.partition_page(&request, &asked, partition, after, fetch, deadline);
             let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
             while let Some(page) = pages.next().await {
                 let Fetched { page, skipped, others } = match page {
@@ -250,7 +261,7 @@ impl Coordinator {
                     break;
                 }
                 progress.skip(skipped);
-                let reached = progress.take(&page, &mut rows, self.expired_by(&route));
+                let reached = progress.take(&page, &mut rows, now);
                 if reached == Reached::End {
                     return Ok(progress.into_page(None));
                 }
@@ -315,7 +326,7 @@ impl Coordinator {
         route: &Route,
         partition: PartitionId,
         after: Option<Bytes>,
-        (stride, wanted): (&Stride, usize),
+        Fetch { stride, wanted, now }: &Fetch,
         deadline: Mono,
     ) -> Result<Fetched, Failure> {
         let (mut from, mut to) = match &request.partition_key {
@@ -333,14 +344,14 @@ impl Coordinator {
             to,
             reverse: request.reverse,
             // One record more than needed shows whether there is another page.
-            items: stride.items(wanted) + 1,
+            items: stride.items(*wanted) + 1,
         };
         let skipped =
             (request.skip_damaged && at.homes[..] == [self.me]).then(Arc::<Mutex<Skipped>>::default);
         let compares_leaves = route.keyspace.conflicts != Conflicts::Cas;
         let by = match route.keyspace.conflicts {
-            Conflicts::Lww | Conflicts::Siblings => DeadBy::time(self.expired_by(route)),
-            Conflicts::Cas => DeadBy { now: self.expired_by(route), epoch: at.owners().epoch },
+            Conflicts::Lww | Conflicts::Siblings => DeadBy::time(*now),
+            Conflicts::Cas => DeadBy { now: *now, epoch: at.owners().epoch },
         };
         let may_omit = route.map.level.brings().omissions && skipped.is_none();
         let omission = if may_omit { stride.omission(by) } else { None };
