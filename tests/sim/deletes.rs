@@ -314,7 +314,9 @@ fn f08_an_expired_value_that_repair_brings_is_not_revived() {
         cluster.rejoin(homes[2]);
         let mut brought = false;
         let mut back = 0;
-        while !brought || !dead(&cluster).is_empty() {
+        // A copy that has lost its expiry is never purged.
+        let is_revived = |cluster: &Cluster| !g5_expired_stays_expired(&cluster.recorder.ops()).is_empty();
+        while !is_revived(&cluster) && (!brought || !dead(&cluster).is_empty()) {
             assert!(cluster.now_ms() < 40_000, "it is neither brought nor purged: {:?}", records(&cluster));
             run(&mut cluster, 50);
             brought |= records(&cluster)[homes[2]] > 0;
