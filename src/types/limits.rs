@@ -317,6 +317,9 @@ pub const HINT_WINDOW_DEFAULT: Duration = Duration::from_secs(3 * 3_600);
 /// than hints, or an old hint could bring back a purged key. So a week here means that tombstones are kept
 /// for more than a week.
 pub const HINT_WINDOW_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The most bytes of hints on a node, unless the configuration sets another limit. A start reads them all before the node serves, and
+/// the cluster has one node less than usual just then. Anti-entropy makes up for the hints that are not kept.
+pub const HINT_TOTAL_BYTES_DEFAULT: u64 = 4 << 30;
 /// The greatest share of the disk that hints may take, in percent. What a node stores for other nodes must
 /// leave room for its own data.
 pub const HINT_DISK_PERCENT_DEFAULT: u64 = 10;
@@ -332,7 +335,7 @@ pub const RESERVE_PART_FOR_READS: u64 = 2;
 /// The same for the records of transactions. They have their own part, so that they can't use up that of reads.
 pub const RESERVE_PART_FOR_LEDGER: u64 = 8;
 /// The greatest value that can be configured for the limits on stored bytes of hints (for one node and for
-/// all nodes). It is also their default, so that only the share of the disk limits hints.
+/// all nodes). It is also the default for one node.
 pub const HINT_BYTES_MAX: u64 = 1 << 40;
 /// The greatest rate that can be configured for sending hints, in bytes per second. It is as fast as the
 /// network, and is the default.

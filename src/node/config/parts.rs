@@ -236,7 +236,7 @@ impl Default for HintsConfig {
         HintsConfig {
             window_ms: u64::try_from(limits::HINT_WINDOW_DEFAULT.as_millis()).unwrap_or(u64::MAX),
             target_bytes: limits::HINT_BYTES_MAX,
-            total_bytes: limits::HINT_BYTES_MAX,
+            total_bytes: limits::HINT_TOTAL_BYTES_DEFAULT,
             disk_percent: limits::HINT_DISK_PERCENT_DEFAULT,
             rate_bytes: limits::HINT_RATE_MAX,
         }
