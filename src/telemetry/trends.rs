@@ -64,7 +64,7 @@ impl Collector for TrendMetrics {
             metric.encode_family(&[("work", work)])?.encode_gauge(&backlog.oldest.as_secs_f64())?;
         }
 
-        let help = "quoral_backlog_seconds without the work that waits for another node or site.";
+        let help = "quoral_backlog_seconds without the work that waits for another node or site, or that has failed.";
         let mut metric =
             encoder.encode_descriptor("backlog_workable_seconds", help, None, MetricType::Gauge)?;
         for (work, backlog) in jobs {

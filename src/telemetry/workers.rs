@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
+use crate::types::limits::BACKLOG_URGENT;
 use crate::types::time::WallMs;
 
 /// A kind of background work.
@@ -208,10 +209,14 @@ impl WorkStatus {
     pub fn report(self, work: Work, conditions: Conditions) -> WorkReport {
         let Conditions { now, is_busy, is_disk_full } = conditions;
         let is_active = matches!(self.state, WorkState::Running | WorkState::Waiting);
+        // Index builds give way at any age, because nothing piles up behind them.
+        let rests = self.backlog.workable < BACKLOG_URGENT || work == Work::Indexes;
         let reason = match self.state {
             _ if !self.reason.is_empty() => self.reason,
             _ if is_active && is_disk_full && work.needs_room() => "the disk is full".into(),
-            WorkState::Running if is_busy && work.gives_way() => "slow, because clients are served".into(),
+            WorkState::Running if is_busy && rests && work.gives_way() => {
+                "slow, because clients are served".into()
+            }
             _ => String::new(),
         };
         WorkReport {
@@ -330,5 +335,11 @@ mod tests {
             let status = WorkStatus { state, ..WorkStatus::default() };
             assert_eq!(status.report(work, conditions).reason, reason, "{work:?} {conditions:?}");
         }
+        let behind = WorkStatus {
+            state: WorkState::Running,
+            backlog: Backlog::of(BACKLOG_URGENT),
+            ..WorkStatus::default()
+        };
+        assert_eq!(behind.report(Work::AntiEntropy, busy).reason, "");
     }
 }

@@ -114,8 +114,11 @@ impl Expiry {
                 places = self.places();
             }
             let walks = places.tables.values().chain([&places.values]);
-            let backlog = Backlog::of(walks.map(|walk| walk.behind(self.now())).max().unwrap_or_default());
+            let behind = walks.map(|walk| walk.behind(self.now())).max().unwrap_or_default();
             let has_worked = self.expire_all(&mut found).await;
+            // The walks have moved on before the deletes, and the next entries have aged meanwhile.
+            let took = Duration::from_micros(self.now().micros_since(began));
+            let backlog = Backlog::of(behind + took);
             if let Some(failure) = &found.failure
                 && pace.is_due(self.now())
             {
@@ -128,8 +131,7 @@ impl Expiry {
             } else if found.has_more {
                 workers.running(Work::Expiry, 0, places.tables.len() as u64);
                 workers.backlog(Work::Expiry, backlog);
-                rest = backlog
-                    .rest(Duration::from_micros(self.now().micros_since(began)), self.admission.is_busy());
+                rest = backlog.rest(took, self.admission.is_busy());
             } else {
                 workers.idle(Work::Expiry, Some(acceptor.clock.wall()));
             }
