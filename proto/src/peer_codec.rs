@@ -123,6 +123,8 @@ const ANSWERS: Envelope = Envelope {
         limit(&[21, 11, 1, 1], "proofs.damaged.gaps.keyspace_ids", KEYSPACES, Numbers),
         limit(&[21, 11, 1, 2], "proofs.damaged.gaps.unreadable", GAP_PARTITIONS, Numbers),
         limit(&[21, 11, 1, 3], "proofs.damaged.gaps.unwritable", GAP_PARTITIONS, Numbers),
+        limit(&[21, 14, 1], "proofs.trends.backlogs", REPORTED, Elements),
+        limit(&[21, 15], "proofs.holdings", KEYSPACES, Elements),
         limit(&[22, 5], "disk.newcomers", NODES, Elements),
         limit(&[23, 1], "workers.workers", REPORTED, Elements),
         limit(&[23, 1, 8], "workers.workers.waits_for", 4 * NODES, Elements),

@@ -28,7 +28,7 @@ impl Backlog {
     /// How much work one step takes on, if it takes `usual` without a backlog. Each step waits for a sync or a round trip, and so do whole
     /// groups of writes. So steps of a fixed size would fall behind, even without a rest.
     pub fn step_size(self, usual: usize) -> usize {
-        usual * (1 + self.workable.as_secs()).min(STEP_GROWTH_MAX) as usize
+        usual * self.workable.as_secs().saturating_add(1).min(STEP_GROWTH_MAX) as usize
     }
 
     /// How long to rest after a step that `took` so long. The rest shrinks evenly, and is zero from [`BACKLOG_URGENT`] on.
