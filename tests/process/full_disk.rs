@@ -205,8 +205,9 @@ fn fill_and_drop(disk: &Path, keys: usize, value_bytes: usize) {
         said(&output)
     };
     // On a busy machine a row may time out before any node has refused it.
+    let is_timeout = |error: &str| error.contains("in time") || error.contains("before the deadline");
     let refused = eventually(Duration::from_secs(120), || match load() {
-        error if error.contains("in time") && !error.contains("the disk of n") => Err(error),
+        error if is_timeout(&error) && !error.contains("the disk of n") => Err(error),
         error => Ok(error),
     });
     assert!(refused.contains("the disk of n"), "{refused}");
