@@ -16,7 +16,6 @@ use crate::rpc::messages::status::AskWorkers;
 use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::telemetry::workers::{Conditions, Work, WorkReport, WorkState, WorkStatus};
 use crate::types::ids::NodeId;
-use crate::types::limits::BACKLOG_URGENT;
 
 /// How long another node may take for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -46,13 +45,7 @@ impl OwnWorkers {
             is_busy: coordinator.admission.is_busy(),
             is_disk_full: coordinator.disks.is_full(),
         };
-        let report = |work| {
-            let status = self.status(work);
-            // A job that is far behind does not give way to clients any more.
-            let is_busy = conditions.is_busy && status.backlog.workable < BACKLOG_URGENT;
-            status.report(work, Conditions { is_busy, ..conditions })
-        };
-        Ok(Work::ALL.into_iter().map(report).collect())
+        Ok(Work::ALL.into_iter().map(|work| self.status(work).report(work, conditions)).collect())
     }
 
     fn status(&self, work: Work) -> WorkStatus {
