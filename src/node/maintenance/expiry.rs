@@ -12,7 +12,7 @@
 //!    TTL is disabled, only the deletes that have begun still finish.
 //!
 //! Caveat: each value is tried only once. If that fails, or the cluster was down at its time, the purge makes the tombstone after the
-//! grace. Readers don't depend on this, because a read of an expired value makes it too.
+//! grace. No reader sees the value meanwhile, because a read that finds an expired value writes the tombstone itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,9 +61,9 @@ pub struct Expiry {
 /// Where the job is in its indexes.
 struct Places {
     values: Walk,
-    /// The TTL indexes in which the job has found entries.
+    /// The job's place in the TTL index of each table that has had expired items lately.
     tables: BTreeMap<IndexId, Walk>,
-    /// Counts the looks at the other ones, which take turns.
+    /// The other tables are idle, and take turns. This counts their turns.
     idle_looks: usize,
 }
 
