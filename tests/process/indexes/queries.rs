@@ -1,7 +1,8 @@
 //! What queries return.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quoral::types::limits::QUERY_CHECKING;
 use quoral_client::{Key, NewIndex, NewKeyspace};
 
 use super::{ENGINES, create, fill, filled, in_time, quoral, rows, show, start};
@@ -152,8 +153,13 @@ async fn expired_values_cost_a_query_no_get() {
     put((1_200, 200)).await;
     // When the last value has expired, the others have been expired for longer than the skew.
     in_time(async { while !keys.get("k1200").await.expect("a get").siblings.is_empty() {} }).await;
-    assert_eq!(show(keys.query("n").end(1_200)).await, "1100:k1100");
-    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(1));
-    assert_eq!(show(keys.query("n").end(1_200).reverse().limit(1)).await, "1100:k1100");
-    assert_eq!(metric(&cluster.nodes[0], "quoral_index_candidates_total"), Ok(2));
+    let gets = || metric(&cluster.nodes[0], "quoral_index_candidates_total").expect("a metric");
+    for query in [keys.query("n").end(1_200), keys.query("n").end(1_200).reverse().limit(1)] {
+        let (before, began) = (gets(), Instant::now());
+        assert_eq!(show(query).await, "1100:k1100");
+        // A listing that has taken this long ends at an expired entry, which then costs a get.
+        let cut_short = began.elapsed().div_duration_f64(QUERY_CHECKING) as u64;
+        let spent = gets() - before;
+        assert!((1..=1 + cut_short).contains(&spent), "{spent} gets in {:?}", began.elapsed());
+    }
 }
