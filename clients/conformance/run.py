@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import os
 import shutil
 import statistics
 import subprocess
@@ -72,6 +73,7 @@ def ride_through(program: Path, *options: str) -> None:
 
 def bench(program: Path) -> Iterator[str]:
     """The library and bare generated calls take turns on one node. A first round warms both up."""
+    os.environ["IS_BENCHMARK"] = "1"
     with Adapter(program) as adapter:
         adapter("connect", endpoints=CLUSTERS.get("open").endpoints[:1], timeout_ms=TIMEOUT_MS)
 
