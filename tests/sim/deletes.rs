@@ -4,12 +4,13 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
 use quoral::node::store::job::{Incoming, Job, Origin};
-use quoral::replica::stored;
+use quoral::replica::{last_purge, stored};
 use quoral::ring::layout::Member;
 use quoral::ring::preflist::homes;
 use quoral::ring::transition::plans::StagedChange;
@@ -243,6 +244,36 @@ fn f04_a_new_owner_takes_no_old_write_from_before_its_time() {
         step_until(&mut cluster, "the end of the hints", 60_000, |cluster| cluster.hints() == 0);
         assert_eq!(records(&cluster) == [0; 5], canary.is_none(), "{canary:?}");
     }
+}
+
+/// A hint is the only copy of a write. Its target has purged since, and starts with a clock by which the hint is too old.
+#[test]
+fn a_hint_is_kept_while_two_clocks_disagree_on_its_age() {
+    apart!();
+    let space = Arc::new(Space { name: "single".into(), sloppy: true, ..default_space(1) });
+    let mut cluster = cluster(3, 0, &space, Upkeep::USUAL, None);
+    let (homes, others) = places(&cluster, &space, "k");
+    let home = homes[0];
+    cluster.crash(home, 1, false);
+    run(&mut cluster, 2_500);
+    does(&mut cluster, Deed::Put, ask(others[0], &space, 1));
+    let (keepers, idle): (Vec<usize>, Vec<usize>) = others
+        .iter()
+        .partition(|node| cluster.hosts[**node].service().expect("it runs").coordinator.hints.count() > 0);
+    let purge = last_purge::before_purge(&*cluster.hosts[home].storage, WallMs(EPOCH_MS + cluster.now_ms()));
+    cluster.hosts[home].storage.write(&purge).expect("written");
+    cluster.hosts[home].offset.store(5 * 3_600_000, Ordering::Relaxed);
+    others.iter().for_each(|node| cluster.crash(*node, 1, false));
+    cluster.bounce(home);
+    cluster.bounce(keepers[0]);
+    run(&mut cluster, 8_000);
+    let keeper = cluster.hosts[keepers[0]].service().expect("it runs");
+    assert!(keeper.coordinator.metrics.hints_sent_bytes.get() > 0, "the hint was never offered");
+    drop(keeper);
+    assert_eq!((records(&cluster)[home], cluster.hints()), (0, 1));
+    cluster.bounce(idle[0]);
+    step_until(&mut cluster, "the end of the hints", 20_000, |cluster| cluster.hints() == 0);
+    assert_eq!(records(&cluster)[home], 1);
 }
 
 /// F06: a purged key stays deleted, whatever a power cut of all nodes has left of it on their disks.

@@ -15,6 +15,7 @@ use super::{Hints, bytes_only};
 use crate::hinted::heirs::{HintAction, hint_action};
 use crate::hinted::queue::Hint;
 use crate::node::store::job::{Incoming, Job, Origin};
+use crate::replica::apply::ApplyOutcome;
 use crate::storage::Batch;
 use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
@@ -110,8 +111,10 @@ impl Hints {
                         old_hint: Some(hint.at).filter(|at| self.is_too_old(*at)),
                         entry: None,
                     };
+                    let may_be_young = self.is_age_in_doubt(hint.at);
                     let done = Box::new(move |result: Result<_, Cause>| {
-                        let _ = send.send(result.is_ok());
+                        let is_settled = |outcome| !(may_be_young && matches!(outcome, ApplyOutcome::TooOld));
+                        let _ = send.send(result.is_ok_and(is_settled));
                     });
                     self.committer.submit(Job::Apply(incoming, done));
                 }

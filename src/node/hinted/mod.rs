@@ -243,6 +243,11 @@ impl Hints {
         !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall_range().latest, at)
     }
 
+    /// Whether a hint is too old by one clock, but not by another that may be right. If it is refused then, it must not be deleted.
+    pub fn is_age_in_doubt(&self, at: WallMs) -> bool {
+        self.is_too_old(at) && !self.book().is_too_old(self.clock.wall_range().earliest, at)
+    }
+
     /// Reads a page of the hints for `target`. It begins after the sequence number `after`, and has at most `items` hints and
     /// about `bytes` bytes. The read starts at the first hint that still exists, so earlier deleted hints cost no time.
     pub(super) async fn page(

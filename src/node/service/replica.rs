@@ -253,8 +253,13 @@ impl Replica {
             },
         };
         let metrics = self.metrics.clone();
+        let may_be_young = incoming.old_hint.is_some_and(|at| self.hints.is_age_in_doubt(at));
         let done = move |result| match result {
             Ok(ApplyOutcome::Superseded(stamp)) => reply.send(StoreAnswer::Superseded(stamp)),
+            Ok(ApplyOutcome::TooOld) if may_be_young => {
+                let why = "the clocks disagree on whether the hint is older than hints.window_ms";
+                reply.refuse(PeerRefusal::new(Reason::NotServing, why));
+            }
             Ok(ApplyOutcome::TooOld) => {
                 let why =
                     "the hint is older than hints.window_ms, and dead records may have been purged since";
