@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use quoral::hinted::queue::{self, Hint};
-use quoral::replica::stored;
+use quoral::replica::stored::{self, Stored};
 use quoral::ring::layout::ClusterMap;
 use quoral::ring::preflist::homes;
 use quoral::storage::{Storage, schema};
 use quoral::types::ids::{KeyspaceId, MapVersion, NodeId};
 use quoral::types::time::WallMs;
 use quoral::version::codec;
+use quoral::version::record::Record;
 
 use super::Finding;
 use crate::history::Creation;
@@ -76,24 +77,24 @@ pub fn g7_converges(map: &ClusterMap, nodes: &[(NodeId, Holding)]) -> Vec<Findin
 
 /// G5: the tombstones and expired values that one node still stores.
 pub fn g5_purged(node: NodeId, storage: &dyn Storage, now: WallMs) -> Vec<Finding> {
-    g5_purged_in(node, storage, now, |_| true)
+    g5_purged_in(node, storage, now, |_, _| true)
 }
 
-/// The same as [`g5_purged`], for some keyspaces.
+/// The same as [`g5_purged`], for some records.
 pub fn g5_purged_in(
     node: NodeId,
     storage: &dyn Storage,
     now: WallMs,
-    is_wanted: impl Fn(KeyspaceId) -> bool,
+    is_wanted: impl Fn(KeyspaceId, &Record) -> bool,
 ) -> Vec<Finding> {
     let mut left = Vec::new();
     let from = [schema::RECORD_TAG];
     let to = schema::prefix_end(&from).expect("it is not the last byte");
     let visited = storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
-        let since = stored::decode(key, value).ok().and_then(|stored| stored.record.dead_since());
-        if let (Some(since), Some((_, keyspace, key))) =
-            (since.filter(|since| *since <= now), schema::split_record_key(key))
-            && is_wanted(keyspace)
+        if let Ok(Stored { record, .. }) = stored::decode(key, value)
+            && let Some(since) = record.dead_since().filter(|since| *since <= now)
+            && let Some((_, keyspace, key)) = schema::split_record_key(key)
+            && is_wanted(keyspace, &record)
         {
             let name = String::from_utf8_lossy(key.partition_key()).into_owned();
             let for_ms = now.0 - since.0;

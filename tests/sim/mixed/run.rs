@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quoral::proto::{UpdateKeyspaceRequest, cluster_client::ClusterClient};
-use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
+use quoral::version::record::Record;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -251,16 +251,18 @@ impl Run<'_> {
         self.run_for(RECOVERY_MS);
     }
 
-    /// A dead record that a member still stores. Those of `cas` keyspaces don't count, because a receipt may pin them for ten minutes.
+    /// A dead record that a member still stores. Those that answer repeats don't count, because they stay for ten minutes.
     fn unpurged(stage: &Stage) -> Option<String> {
         let cluster = &stage.cluster;
         let map = cluster.newest_map();
-        let is_plain =
-            |id| map.keyspace_by_id(id).is_some_and(|keyspace| keyspace.conflicts != Conflicts::Cas);
+        let may_go = |id, record: &Record| {
+            map.keyspace_by_id(id).is_some_and(|keyspace| !keyspace.is_internal())
+                && !record.cas().is_ok_and(|version| version.receipts.pinned() > 0)
+        };
         // A value that expires meanwhile would prolong the wait.
         let before = WallMs(EPOCH_MS + cluster.recorder.notes().iter().rfind(|(_, text)| text == "heal")?.0);
         let mut hosts = stage.members().into_iter().map(|node| &cluster.hosts[node]);
-        Some(hosts.find_map(|host| g5_purged_in(host.id, &*host.storage, before, is_plain).pop())?.text)
+        Some(hosts.find_map(|host| g5_purged_in(host.id, &*host.storage, before, may_go).pop())?.text)
     }
 
     fn recover(&mut self) -> Result<(), String> {
