@@ -32,7 +32,10 @@ def export_lines(items):
 
 
 def settings(table):
-    return table.describe_table()["Table"], table.describe_time_to_live()["TimeToLiveDescription"]
+    description = table.describe_table()["Table"]
+    # These are estimates, which each node renews in its own time.
+    del description["ItemCount"], description["TableSizeBytes"]
+    return description, table.describe_time_to_live()["TimeToLiveDescription"]
 
 
 @pytest.mark.parametrize("length", [10, 255])

@@ -27,6 +27,11 @@ def test_only_tables_are_listed_and_served(cluster, clients):
         Table(clients, "a-keyspace").put(pk="a")
 
 
+def test_the_size_of_a_table_is_estimated(table):
+    table.put(pk="only", text="x" * 1000)
+    wait_until(lambda: (said := table.describe_table()["Table"])["ItemCount"] == 1 and said["TableSizeBytes"] > 1000)
+
+
 def test_tags_are_remembered(table, clients):
     arn = table.describe_table()["Table"]["TableArn"]
     tags = [{"Key": "stage", "Value": "test"}, {"Key": "team", "Value": "shop"}]

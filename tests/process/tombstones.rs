@@ -70,7 +70,11 @@ async fn deleted_and_expired_keys_are_purged_everywhere_and_can_be_written_again
         kv(clients[2]).put(request).await.expect("put");
     }
     wait_for_items(&cluster, 40);
-    assert_eq!(purged(&cluster), 80);
+    // Anti-entropy may bring a tombstone back from a replica that purges it a moment later. It is then purged again.
+    let count = purged(&cluster);
+    let received = |node: &Node| metric(node, "quoral_repair_records_received_total").expect("a metric");
+    let copied: u64 = cluster.nodes.iter().map(received).sum();
+    assert!((80..=80 + copied).contains(&count), "{count} are purged, and {copied} were copied");
     for n in (0..60).chain(100..101) {
         let found = kv(clients[2]).get(get_r(format!("key {n}"), 3)).await.expect("get").into_inner();
         assert!(!found.found && found.context.is_empty(), "key {n}: something is left: {found:?}");
