@@ -127,10 +127,14 @@ impl Stage {
     }
 
     pub fn unfilled(&self) -> Option<String> {
-        let is_filling = |node: &usize| self.service(*node).coordinator.refill.is_filling();
-        self.unconnected().or_else(|| {
-            Some(format!("n{} is not refilled", self.members().into_iter().find(is_filling)? + 1))
-        })
+        let problem = |node: usize| match self.cluster.hosts[node].service() {
+            // A node that has left may be switched off before the others know that.
+            None => Some(format!("n{} is down, and still counts as a member", node + 1)),
+            Some(service) => {
+                service.coordinator.refill.is_filling().then(|| format!("n{} is not refilled", node + 1))
+            }
+        };
+        self.unconnected().or_else(|| self.members().into_iter().find_map(problem))
     }
 
     /// A key whose replicas differ in more than their votes, or a hint that is left.
