@@ -323,6 +323,9 @@ impl Cluster {
         self.loss.store(0, Ordering::Relaxed);
         for host in 0..self.hosts.len() {
             self.mend(host);
+            if self.up[host] && self.hosts[host].has_exited.load(Ordering::Relaxed) {
+                self.crash(host, 1, false);
+            }
             self.bounce(host);
         }
         self.recorder.note(self.now_ms(), "heal");

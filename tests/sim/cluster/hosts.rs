@@ -52,6 +52,8 @@ pub struct Host {
     pub(super) disks: AtomicU64,
     /// Whether its node serves clients.
     pub(super) ready: AtomicBool,
+    /// Whether the node has ended because it could not store its admission, as on a full disk. It needs another start.
+    pub has_exited: AtomicBool,
     /// Its node, while it runs.
     service: Mutex<Weak<NodeService>>,
     /// Changes of the cluster's nodes that its node must propose.
@@ -194,6 +196,7 @@ pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
 /// fails does not end: it refuses requests until the scenario crashes it.
 async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed: u64) -> turmoil::Result {
     let life = host.lives.fetch_add(1, Ordering::Relaxed) + 1;
+    host.has_exited.store(false, Ordering::Relaxed);
     let clock = Arc::new(SimClock::new(host.offset.clone()));
     let network = Arc::new(SimNetwork::new(loss, mix(seed, host.id.0, life + 1_000_000)));
     let lost = host.disks.load(Ordering::Relaxed);
@@ -218,6 +221,7 @@ async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed
     match node.admitted().await {
         Ok(()) => {}
         Err(StartError::Storage(_)) => {
+            host.has_exited.store(true, Ordering::Relaxed);
             drop(node);
             return pending().await;
         }
@@ -265,6 +269,7 @@ pub(super) fn add_host(
         lives: AtomicU64::new(0),
         disks: AtomicU64::new(0),
         ready: AtomicBool::new(false),
+        has_exited: AtomicBool::new(false),
         service: Mutex::new(Weak::new()),
         edits: Mutex::default(),
     });
