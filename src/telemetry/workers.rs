@@ -209,7 +209,7 @@ impl WorkStatus {
     pub fn report(self, work: Work, conditions: Conditions) -> WorkReport {
         let Conditions { now, is_busy, is_disk_full } = conditions;
         let is_active = matches!(self.state, WorkState::Running | WorkState::Waiting);
-        // Index builds give way at any age, because nothing piles up behind them.
+        // An index build always lets clients go first, however old its backlog is, because a slow build leaves no garbage.
         let rests = self.backlog.workable < BACKLOG_URGENT || work == Work::Indexes;
         let reason = match self.state {
             _ if !self.reason.is_empty() => self.reason,

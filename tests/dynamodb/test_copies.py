@@ -33,7 +33,7 @@ def export_lines(items):
 
 def settings(table):
     description = table.describe_table()["Table"]
-    # These are estimates, which each node renews in its own time.
+    # A table's count and size are estimates, which each node updates in the background.
     del description["ItemCount"], description["TableSizeBytes"]
     return description, table.describe_time_to_live()["TimeToLiveDescription"]
 

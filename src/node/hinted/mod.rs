@@ -243,7 +243,7 @@ impl Hints {
         !canary::is_on(Canary::HintNeverTooOld) && self.book().is_too_old(self.clock.wall_range().latest, at)
     }
 
-    /// Whether a hint is too old by one clock, but not by another that may be right. If it is refused then, it must not be deleted.
+    /// Whether two clocks disagree, and the hint is too old by only one of them. The sender must then keep the hint, and try again.
     pub fn is_age_in_doubt(&self, at: WallMs) -> bool {
         self.is_too_old(at) && !self.book().is_too_old(self.clock.wall_range().earliest, at)
     }

@@ -63,7 +63,7 @@ struct Places {
     values: Walk,
     /// The job's place in the TTL index of each table that has had expired items lately.
     tables: BTreeMap<IndexId, Walk>,
-    /// The other tables are idle, and take turns. This counts their turns.
+    /// The tables without expired items are checked in rotation. This counts the checks, and so says which table is next.
     idle_looks: usize,
 }
 

@@ -157,7 +157,7 @@ async fn expired_values_cost_a_query_no_get() {
     for query in [keys.query("n").end(1_200), keys.query("n").end(1_200).reverse().limit(1)] {
         let (before, began) = (gets(), Instant::now());
         assert_eq!(show(query).await, "1100:k1100");
-        // A listing that has taken this long ends at an expired entry, which then costs a get.
+        // After `QUERY_CHECKING` a node stops skipping expired index entries, and returns one. Each such entry costs one more get.
         let cut_short = began.elapsed().div_duration_f64(QUERY_CHECKING) as u64;
         let spent = gets() - before;
         assert!((1..=1 + cut_short).contains(&spent), "{spent} gets in {:?}", began.elapsed());

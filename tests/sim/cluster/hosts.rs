@@ -52,7 +52,7 @@ pub struct Host {
     pub(super) disks: AtomicU64,
     /// Whether its node serves clients.
     pub(super) ready: AtomicBool,
-    /// Whether the node has ended because it could not store its admission, as on a full disk. It needs another start.
+    /// Whether the node has exited during its start because a write failed, as on a full disk. `Cluster::heal` restarts it.
     pub has_exited: AtomicBool,
     /// Its node, while it runs.
     service: Mutex<Weak<NodeService>>,

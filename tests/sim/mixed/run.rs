@@ -251,7 +251,7 @@ impl Run<'_> {
         self.run_for(RECOVERY_MS);
     }
 
-    /// A dead record that a member still stores. Those that answer repeats don't count, because they stay for ten minutes.
+    /// A dead record that a member still stores. Records that are kept for ten minutes to recognize retries are left out.
     fn unpurged(stage: &Stage) -> Option<String> {
         let cluster = &stage.cluster;
         let map = cluster.newest_map();
