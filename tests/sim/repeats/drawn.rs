@@ -18,6 +18,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::effort::effort;
+use quoral::node::store::offers::OVERRULED;
+use quoral::proto::GetRequest;
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::staging::ClusterEdit;
@@ -251,8 +253,16 @@ fn chaos(cluster: &mut Cluster, scenario: &Scenario, totals: &Rc<RefCell<Totals>
     }
 }
 
-/// Ends all faults. Then each key must be read from all replicas, written, and read again.
-fn calm(cluster: &mut Cluster, scenario: &Scenario) -> Vec<Finding> {
+/// Whether a get of the key fails because replicas hide a version.
+async fn is_blocked(reader: &Client, ask: &Ask) -> bool {
+    let get =
+        GetRequest { keyspace: ask.space.name.clone(), key: ask.key.clone().into(), ..Default::default() };
+    reader.kv_of(ask.node).get(get).await.is_err_and(|status| status.message().contains(OVERRULED))
+}
+
+/// Ends all faults. Then each key must be read from all replicas, written, and read again. A rescue can't trust a replica without a
+/// past (the caveats of `src/quorum/rescue.rs`), so beside one, a blocked key need only be read after it was written.
+fn calm(cluster: &mut Cluster, scenario: &Scenario, totals: Rc<RefCell<Totals>>) -> Vec<Finding> {
     cluster.heal();
     // A link that a fault has broken counts as up until its node has noticed the silence.
     cluster.run_for(2_000);
@@ -273,14 +283,24 @@ fn calm(cluster: &mut Cluster, scenario: &Scenario) -> Vec<Finding> {
     let space = scenario.space();
     let has_succeeded = Rc::new(RefCell::new(false));
     let succeeded = has_succeeded.clone();
-    let until = cluster.now_ms() + RECOVERY_MS;
+    let has_new_replica = scenario.new_replica_ms(&cluster.recorder.notes()).is_some();
+    let mut until = cluster.now_ms() + RECOVERY_MS;
     cluster.client("reader", async move {
         let mut reader = Client::new(READER, &names, PATIENCE, recorder);
         for key in keys {
             let ask = Ask { node: 0, level: Some(space.n), space: space.clone(), key, timeout_ms: 2_000 };
-            while !(reader.get(&ask).await && reader.put(&ask).await && reader.get(&ask).await) {
+            let mut needs_write = false;
+            while !((needs_write || reader.get(&ask).await)
+                && reader.put(&ask).await
+                && reader.get(&ask).await)
+            {
                 if now_ms() > until {
-                    return;
+                    if needs_write || !has_new_replica || !is_blocked(&reader, &ask).await {
+                        return;
+                    }
+                    totals.borrow_mut().add("keys.blocked", 1);
+                    needs_write = true;
+                    until += RECOVERY_MS;
                 }
                 sleep(Duration::from_millis(200)).await;
             }
@@ -300,7 +320,7 @@ fn run(scenario: &Scenario) -> Played {
     cluster.until_ready(10_000);
     let totals = Rc::new(RefCell::new(Totals::default()));
     let risen_ms = chaos(&mut cluster, scenario, &totals);
-    let mut wrong = calm(&mut cluster, scenario);
+    let mut wrong = calm(&mut cluster, scenario, totals.clone());
     let mut totals = totals.take();
     let ops = cluster.recorder.ops();
     wrong.extend(check(&ops));
