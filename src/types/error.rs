@@ -109,6 +109,12 @@ pub enum Cause {
     Unsupported(String),
 }
 
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Failure::early(self.clone()).problem())
+    }
+}
+
 /// The answer of a replica that refused its part of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {

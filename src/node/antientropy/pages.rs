@@ -174,7 +174,7 @@ impl Talk<'_> {
                     return Ok(());
                 }
                 Err(Cause::Overloaded(delay)) => tokio::time::sleep(delay).await,
-                Err(cause) => return Err(Broken::Storage(format!("{cause:?}"))),
+                Err(cause) => return Err(Broken::Storage(cause.to_string())),
             }
         }
     }

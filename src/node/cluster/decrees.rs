@@ -71,7 +71,7 @@ impl Maps {
         let refused = |cause: Cause| match cause {
             Cause::Invalid(invalid) => PeerRefusal::bad_request(invalid.to_string()),
             Cause::Storage(problem) | Cause::InDoubt(problem) => PeerRefusal::storage(problem),
-            cause => PeerRefusal::new(Reason::NotServing, format!("{cause:?}")),
+            cause => PeerRefusal::new(Reason::NotServing, cause.to_string()),
         };
         match decree {
             Decree::Prepare { version, ballot } => self.vote(version, ballot, None).await.map_err(refused),

@@ -229,7 +229,7 @@ impl Maps {
         let have = if canary::is_on(Canary::StaleMap) { MapVersion(0) } else { self.current().version };
         let map = pull_map(channel, have, PULL_TIMEOUT).await.map_err(|error| error.to_string())?;
         let Some(map) = map.map else { return Ok(()) };
-        self.adopt(map).await.map_err(|cause| format!("{cause:?}"))
+        self.adopt(map).await.map_err(|cause| cause.to_string())
     }
 
     /// Fetches newer maps as long as the node runs: when gossip reports one, or after

@@ -8,7 +8,7 @@ use crate::node::host::tasks::Ended;
 use crate::replica::stored::LoadError;
 use crate::ring::aside::Obstacle;
 use crate::storage::StorageError;
-use crate::types::error::Invalid;
+use crate::types::error::{Cause, Invalid};
 use crate::types::ids::{Incarnation, NodeId};
 
 /// Why a node did not start, or stopped by itself.
@@ -81,6 +81,16 @@ impl From<StorageError> for StartError {
             StorageError::Corrupt(_) => StartError::Damaged(error.to_string()),
             StorageError::Full => StartError::DiskFull,
             error => StartError::Storage(error.to_string()),
+        }
+    }
+}
+
+impl From<Cause> for StartError {
+    /// For a write that has failed.
+    fn from(cause: Cause) -> StartError {
+        match cause {
+            Cause::Storage(problem) | Cause::InDoubt(problem) => StartError::Storage(problem),
+            cause => StartError::Storage(cause.to_string()),
         }
     }
 }

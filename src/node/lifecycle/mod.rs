@@ -337,8 +337,7 @@ async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>)
     }
     if let Err(StartError::Refused { is_older_copy: true, .. }) = &result {
         let committer = &running.node.service().coordinator.committer;
-        let written = committer.write(evidence::of_older_copy(committer.storage())?).await;
-        written.map_err(|cause| StartError::Storage(format!("{cause:?}")))?;
+        committer.write(evidence::of_older_copy(committer.storage())?).await?;
     }
     if let Err(StartError::FoundedTwice { .. }) = &result
         && let Err(cause) =

@@ -446,7 +446,7 @@ impl Node {
         }
         batch.delete(schema::meta_key(schema::META_EVIDENCE));
         batch.delete(schema::meta_key(schema::META_CLAIMANT));
-        self.committer.write(batch).await.map_err(|c| StartError::Storage(format!("{c:?}")))?;
+        self.committer.write(batch).await?;
         self.committer.tell_clock();
         self.is_admitted.store(true, Ordering::Release);
         self.admission.send_replace(true);
@@ -462,7 +462,7 @@ impl Node {
         let storage_failed = |error: StorageError| StartError::Storage(error.to_string());
         let positions = self.committer.read_in_background(|_, storage| position::forget(storage)).await;
         batch.writes.extend(positions.map_err(storage_failed)?.writes);
-        self.committer.write(batch).await.map_err(|c| StartError::Storage(format!("{c:?}")))?;
+        self.committer.write(batch).await?;
         self.links.begin_incarnation(OwnIncarnation { number: incarnation, is_new: true });
         Ok(())
     }

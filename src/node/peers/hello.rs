@@ -477,7 +477,7 @@ impl Handshakes {
                 let clock_key = schema::meta_key(&clock_name(node));
                 batch.put(clock_key.clone(), schema::seal(&clock_key, &durable_clock.0.to_be_bytes()));
                 let written = committer.write(batch).await;
-                written.map_err(|cause| HelloRefusal::for_now(format!("{cause:?}")))?;
+                written.map_err(|cause| HelloRefusal::for_now(cause.to_string()))?;
                 self.durable_clocks.lock().remove(&node);
                 Ok(seen.replaced)
             }

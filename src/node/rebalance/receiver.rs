@@ -219,7 +219,7 @@ impl ReceiverParts {
         let page = IncomingPage { tree, records, source: answer.pointer, position, until, turn };
         let stored = self.committer.store_page(page, Some(condition)).await.map_err(|cause| match cause {
             Cause::NotBegun => "it was on its way for too long".to_string(),
-            cause => format!("{cause:?}"),
+            cause => cause.to_string(),
         })?;
         self.refill.count(stored.new as u64);
         self.metrics.repair.pages_received.inc();
