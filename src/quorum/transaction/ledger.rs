@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::key::Key;
 use crate::types::limits::REQUEST_MEMORY;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{CasWrite, CommandResult, Mutation, Precondition};
 use crate::version::cas::holder::{AttemptId, Holder, Release, Token};
@@ -96,9 +96,14 @@ impl Entry {
         self.keys.is_empty()
     }
 
-    /// When the finished record becomes a candidate for the purge. It counts until it is purged (rule 6).
+    /// When the finished record becomes a candidate for the purge. It counts until it is purged, at least ten minutes later (rule 6).
     pub fn expires_at(&self) -> WallMs {
-        WallMs(self.began.0.saturating_add(self.timeout.saturating_add(REQUEST_MEMORY).as_millis() as u64))
+        WallMs(self.began.0.saturating_add(millis(self.timeout)))
+    }
+
+    /// From when on a request id that is not final may be used for another transaction.
+    pub fn reusable_at(&self) -> WallMs {
+        WallMs(self.expires_at().0.saturating_add(millis(REQUEST_MEMORY)))
     }
 
     /// The release for the holds of this attempt.

@@ -167,7 +167,7 @@ impl Runner {
         let entry = &found.entry;
         let is_foreign = entry.fingerprint != self.entry.fingerprint;
         let is_reusable =
-            !self.plan.is_id_final && entry.is_finished() && entry.expires_at() <= self.entry.began;
+            !self.plan.is_id_final && entry.is_finished() && entry.reusable_at() <= self.entry.began;
         match entry.state {
             State::Aborted if entry.is_finished() => self.open(now, Some(found.stamp), effects),
             State::Aborted => self.release(entry.keys.clone(), found, effects),

@@ -3,6 +3,7 @@
 //! [`run`] plays drawn scenarios, and [`scripts`] has short ones with one subject each. The environment variables are those of the swarm.
 
 pub mod client;
+mod ledger;
 pub mod run;
 mod scripts;
 mod stored;

@@ -1,0 +1,49 @@
+//! For how long the ledger keeps the record of a finished transaction. Long ticks make the ten minutes cheap.
+
+use quoral::proto::kv_client::KvClient;
+use quoral::proto::{self, TransactAction, transact_action::Kind};
+use quoral::types::limits::REQUEST_MEMORY;
+use quoral::types::time::millis;
+
+use crate::cas::client::KEYSPACE;
+use crate::cas::stage::setup;
+use crate::check::state::holding;
+use crate::cluster::{Cluster, Setup, Weather};
+use crate::keyspaces::channel;
+use crate::operator::Operator;
+use crate::upkeep::{Purge, Upkeep};
+
+async fn transact() -> proto::TransactResponse {
+    let put = Kind::Put(proto::TransactPut { value: "v".into(), ..Default::default() });
+    let action =
+        |key: &'static str| TransactAction { key: key.into(), kind: Some(put.clone()), ..Default::default() };
+    let request = proto::TransactRequest {
+        keyspace: KEYSPACE.into(),
+        actions: vec![action("a"), action("b")],
+        timeout_ms: 5_000,
+        request_id: vec![7; 16].into(),
+    };
+    KvClient::new(channel("n1")).transact(request).await.expect("the node runs").into_inner()
+}
+
+#[test]
+fn an_expired_record_answers_repeats_and_is_purged_soon_after_ten_minutes() {
+    apart!();
+    let weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 100 };
+    let purge = Some(Purge { grace_ms: 5_000, age_ms: 4_000 });
+    let upkeep = Upkeep { window_ms: Some(0), purge, ..Upkeep::USUAL };
+    let mut cluster = Cluster::new(Setup { weather, upkeep, ..setup(1, 1, 1) });
+    cluster.until_ready(10_000);
+    let operator = Operator::new(&mut cluster);
+    let first = operator.run(&mut cluster, transact());
+    let ten_minutes_later = cluster.now_ms() + millis(REQUEST_MEMORY);
+    cluster.run_for(60_000);
+    assert_eq!(operator.run(&mut cluster, transact()), first);
+    // No client of a simulation may run for ten minutes.
+    drop(operator);
+
+    cluster.run_for(ten_minutes_later - cluster.now_ms());
+    assert_eq!(holding(&*cluster.hosts[0].storage).len(), 3, "two keys and the record");
+    cluster.run_for(120_000);
+    assert_eq!(holding(&*cluster.hosts[0].storage).len(), 2);
+}
