@@ -100,6 +100,7 @@ const ANSWERS: Envelope = Envelope {
         limit(&[9, 1], "hints.targets", NODES, Elements),
         limit(&[11, 1], "roots.verdicts", ROOTS, Elements),
         limit(&[11, 2], "roots.damaged", ROOTS, Numbers),
+        limit(&[11, 3], "roots.empty_keyspace_ids", KEYSPACES, Numbers),
         limit(&[12, 1], "nodes.differ", TREE_NODES, Elements),
         limit(&[13, 1], "items.lists", TREE_NODES, Elements),
         limit(&[13, 1, 1], "items.lists.extra", 16 * RECORDS, Bytes),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
+use crate::types::time::WallMs;
 
 /// A peer, and a partition of which both nodes are home replicas.
 pub type Pair = (NodeId, PartitionId);
@@ -18,6 +19,15 @@ pub struct Duties {
     groups: Vec<Group>,
     /// For each keyspace, an index into `groups`.
     group_of: BTreeMap<KeyspaceId, usize>,
+}
+
+/// The proofs of one peer and partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Needs {
+    /// How many keyspaces need a proof of their tree.
+    pub trees: usize,
+    /// The oldest proof of the other keyspaces.
+    pub oldest_whole: Option<WallMs>,
 }
 
 /// Keyspaces with the same home replicas.
@@ -51,13 +61,33 @@ impl Duties {
         group.is_some_and(|group| self.groups[*group].pairs.contains(&(peer, tree.partition)))
     }
 
-    /// How many keyspaces need a proof, for each peer and partition.
-    pub fn counts(&self) -> BTreeMap<Pair, usize> {
-        let mut counts = BTreeMap::new();
-        for group in &self.groups {
-            group.pairs.iter().for_each(|pair| *counts.entry(*pair).or_default() += group.keyspaces);
+    /// The trees of a keyspace that the node must prove equal to those of `peer`.
+    pub fn trees(&self, peer: NodeId, keyspace: KeyspaceId) -> impl Iterator<Item = TreeId> {
+        let with_peer = (peer, PartitionId(0))..=(peer, PartitionId(u16::MAX));
+        let pairs = self.group_of.get(&keyspace).map(|group| self.groups[*group].pairs.range(with_peer));
+        pairs.into_iter().flatten().map(move |&(_, partition)| TreeId { partition, keyspace })
+    }
+
+    /// What is needed for each peer and partition, if the keyspaces in `whole` were proved as a whole at these times.
+    pub fn needs(&self, whole: &BTreeMap<(NodeId, KeyspaceId), WallMs>) -> BTreeMap<Pair, Needs> {
+        let mut of_groups: BTreeMap<(usize, NodeId), (usize, WallMs)> = BTreeMap::new();
+        for (&(peer, keyspace), &at) in whole {
+            if let Some(&group) = self.group_of.get(&keyspace) {
+                let (count, oldest) = of_groups.entry((group, peer)).or_insert((0, at));
+                *count += 1;
+                *oldest = at.min(*oldest);
+            }
         }
-        counts
+        let mut all: BTreeMap<Pair, Needs> = BTreeMap::new();
+        for (index, group) in self.groups.iter().enumerate() {
+            for pair in &group.pairs {
+                let needs = all.entry(*pair).or_default();
+                let proved = of_groups.get(&(index, pair.0));
+                needs.trees += group.keyspaces - proved.map_or(0, |(count, _)| *count);
+                needs.oldest_whole = needs.oldest_whole.into_iter().chain(proved.map(|(_, at)| *at)).min();
+            }
+        }
+        all
     }
 
     /// The duties that `next` does not have any more.

@@ -33,7 +33,7 @@ use crate::storage::span::Span;
 use crate::storage::upkeep::LostRange;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::hash;
-use crate::types::ids::TreeId;
+use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::time::Mono;
 use crate::version::fingerprint::HashedChange;
 use crate::version::hlc::Stamp;
@@ -480,6 +480,12 @@ impl Forest {
     /// The ids of all trees that this node has.
     pub fn tree_ids(&self) -> Vec<TreeId> {
         self.trees.keys().copied().collect()
+    }
+
+    /// The keyspaces in which some tree has records, or is being rebuilt and so may have some.
+    pub fn keyspaces_in_use(&self) -> BTreeSet<KeyspaceId> {
+        let filled = self.trees.iter().filter(|(_, tree)| tree.items() > 0).map(|(id, _)| id);
+        filled.chain(self.in_rebuild.iter().map(|(id, _)| id)).map(|id| id.keyspace).collect()
     }
 
     /// Numbers about the trees, for metrics and `status`.

@@ -5,6 +5,10 @@
 //! does. So if a peer comes back with another disk or another incarnation, all proofs with it are deleted.
 //! And a node does not read the proofs that it stored in an earlier incarnation.
 //!
+//! A keyspace that is empty on both nodes has one proof for all of its trees, whichever of them the two nodes share.
+//!
+//! Invariant: with one peer, a keyspace has either such a proof or proofs of its trees.
+//!
 //! Caveat: a complete exchange that is not a proof yet (`exchanged`) is not stored, and a stored value that
 //! can't be read is ignored. The next pass makes new proofs.
 
@@ -37,7 +41,7 @@ struct Known {
 }
 
 /// The proofs with one peer for one keyspace, as they are stored. They are grouped by time, because most
-/// trees are proved together.
+/// trees are proved together. A time without partitions is the proof of an empty keyspace, which older releases ignore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredProofs {
     incarnation: Incarnation,
@@ -47,6 +51,8 @@ struct StoredProofs {
 #[derive(Debug, Default)]
 struct State {
     known: BTreeMap<(NodeId, TreeId), Known>,
+    /// When a keyspace was last empty here and on a peer.
+    empty: BTreeMap<(NodeId, KeyspaceId), WallMs>,
     /// The peers and keyspaces whose proofs have changed since they were stored.
     changed: BTreeSet<(NodeId, KeyspaceId)>,
     /// The proofs of `known` again, the oldest first. So a status need not look at each keyspace of each partition.
@@ -79,16 +85,28 @@ impl State {
         let mut ended = self.duties.ended_by(&duties);
         let unchecked = std::mem::take(&mut self.unchecked).into_iter();
         ended.extend(unchecked.filter(|(peer, tree_id)| !duties.contains(*peer, *tree_id)));
-        for (peer, tree_id) in ended {
-            let Some(known) = self.known.remove(&(peer, tree_id)) else { continue };
-            self.changed.insert((peer, tree_id.keyspace));
-            if let (Some(at), Some(by_age)) = (known.proved, self.by_age.get_mut(&(peer, tree_id.partition)))
-            {
-                by_age.remove(&(at, tree_id.keyspace));
-            }
-        }
+        ended.into_iter().for_each(|(peer, tree_id)| self.remove(peer, tree_id));
+        let is_ended = |&(peer, keyspace): &_, _: &mut _| duties.trees(peer, keyspace).next().is_none();
+        self.changed.extend(self.empty.extract_if(.., is_ended).map(|(which, _)| which));
         self.by_age.retain(|_, by_age| !by_age.is_empty());
         self.duties = duties;
+    }
+
+    /// If a keyspace was proved as empty, gives that proof to each of its trees instead.
+    fn divide(&mut self, peer: NodeId, keyspace: KeyspaceId) {
+        let Some(at) = self.empty.remove(&(peer, keyspace)) else { return };
+        for tree_id in Vec::from_iter(self.duties.trees(peer, keyspace)) {
+            self.change(peer, tree_id, |known| known.proved = Some(at));
+        }
+        self.changed.insert((peer, keyspace));
+    }
+
+    fn remove(&mut self, peer: NodeId, tree_id: TreeId) {
+        let Some(known) = self.known.remove(&(peer, tree_id)) else { return };
+        self.changed.insert((peer, tree_id.keyspace));
+        if let (Some(at), Some(by_age)) = (known.proved, self.by_age.get_mut(&(peer, tree_id.partition))) {
+            by_age.remove(&(at, tree_id.keyspace));
+        }
     }
 }
 
@@ -137,6 +155,9 @@ impl Proofs {
                 return true;
             };
             for (at, partitions) in stored.proved.into_iter().filter(|(at, _)| *at <= now) {
+                if partitions.is_empty() {
+                    state.empty.insert((peer, keyspace), at);
+                }
                 for partition in partitions {
                     state.change(peer, TreeId { partition, keyspace }, |known| known.proved = Some(at));
                 }
@@ -148,6 +169,7 @@ impl Proofs {
 
     fn change(&self, peer: NodeId, tree_id: TreeId, change: impl FnOnce(&mut Known)) {
         let mut state = self.state.lock();
+        state.divide(peer, tree_id.keyspace);
         if state.change(peer, tree_id, change) {
             state.changed.insert((peer, tree_id.keyspace));
         }
@@ -159,6 +181,28 @@ impl Proofs {
             known.proved = known.proved.max(Some(at));
             known.exchanged = None;
         });
+    }
+
+    /// Notes that these keyspaces were empty here and on `peer` at the time `at`. Those without a tree that the two nodes share are left
+    /// out, by the map of the last [`Proofs::by_partition`].
+    pub fn prove_empty(&self, peer: NodeId, keyspaces: &BTreeSet<KeyspaceId>, at: WallMs) {
+        let mut state = self.state.lock();
+        let mut emptied = BTreeSet::new();
+        for &keyspace in keyspaces {
+            if state.duties.trees(peer, keyspace).next().is_none() {
+                continue;
+            }
+            state.changed.insert((peer, keyspace));
+            if state.empty.insert((peer, keyspace), at).is_none() {
+                emptied.insert(keyspace);
+            }
+        }
+        if !emptied.is_empty() {
+            let is_replaced =
+                |(node, tree_id): &(NodeId, TreeId)| *node == peer && emptied.contains(&tree_id.keyspace);
+            let replaced = Vec::from_iter(state.known.keys().copied().filter(is_replaced));
+            replaced.into_iter().for_each(|(_, tree_id)| state.remove(peer, tree_id));
+        }
     }
 
     /// Notes that an exchange has repaired all differences that this tree and that of `peer` had at the time
@@ -175,7 +219,8 @@ impl Proofs {
     /// storage.
     pub fn forget(&self, peer: NodeId) -> Batch {
         let mut state = self.state.lock();
-        let State { known, changed, by_age, .. } = &mut *state;
+        let State { known, empty, changed, by_age, .. } = &mut *state;
+        changed.extend(empty.extract_if(.., |(node, _), _| *node == peer).map(|(which, _)| which));
         let of_peer = known.keys().filter(|(node, _)| *node == peer);
         changed.extend(of_peer.map(|(node, tree_id)| (*node, tree_id.keyspace)));
         known.retain(|(node, _), _| *node != peer);
@@ -201,6 +246,10 @@ impl Proofs {
                 let stored = all.entry(which).or_insert_with(none);
                 stored.proved.entry(at).or_default().insert(tree_id.partition);
             }
+        }
+        for (which, at) in state.empty.iter().filter(|(which, _)| changed.contains(which)) {
+            let proved = BTreeMap::from([(*at, BTreeSet::new())]);
+            all.insert(*which, StoredProofs { incarnation: self.incarnation, proved });
         }
         let mut batch = Batch::new();
         for which in &changed {
@@ -230,13 +279,18 @@ impl Proofs {
     pub fn by_partition(&self, map: &ClusterMap, me: NodeId) -> Vec<WallMs> {
         let mut oldest = vec![ALONE; map.partitions.count() as usize];
         let duties = Duties::of(map, me);
-        let counts = duties.counts();
         let mut state = self.state.lock();
         state.follow(duties);
-        for (pair @ (_, partition), keyspaces) in counts {
-            let complete = state.by_age.get(&pair).filter(|by_age| by_age.len() == keyspaces);
-            let first = complete.and_then(BTreeSet::first);
-            add(&mut oldest[usize::from(partition.0)], first.map_or(UNPROVED, |(at, _)| *at));
+        for (pair @ (_, partition), needs) in state.duties.needs(&state.empty) {
+            let by_age = state.by_age.get(&pair);
+            let first = by_age
+                .and_then(BTreeSet::first)
+                .map(|(at, _)| *at)
+                .into_iter()
+                .chain(needs.oldest_whole)
+                .min();
+            let is_complete = by_age.map_or(0, BTreeSet::len) == needs.trees;
+            add(&mut oldest[usize::from(partition.0)], first.filter(|_| is_complete).unwrap_or(UNPROVED));
         }
         oldest
     }
@@ -248,200 +302,5 @@ pub fn add(all: &mut WallMs, one: WallMs) {
 }
 
 #[cfg(test)]
-mod tests {
-    use rand::rngs::StdRng;
-    use rand::{RngExt as _, SeedableRng as _};
-
-    use super::*;
-    use crate::antientropy::shared::{Selection, shared_trees};
-    use crate::ring::keyspaces::KeyspaceChange;
-    use crate::ring::layout::NewKeyspace;
-    use crate::ring::samples::{changed, map};
-    use crate::ring::transition::tables::Owners;
-    use crate::storage::memory::MemoryStorage;
-    use crate::types::policy::Conflicts;
-
-    fn loaded(storage: &MemoryStorage, incarnation: u64, now: u64) -> Proofs {
-        Proofs::load(storage, Incarnation(incarnation), WallMs(now)).expect("readable")
-    }
-
-    fn store(proofs: &Proofs, storage: &MemoryStorage) -> usize {
-        let Some((batch, _)) = proofs.changes() else { return 0 };
-        storage.write(&batch).expect("written");
-        batch.writes.len()
-    }
-
-    #[test]
-    fn the_oldest_proof_counts_and_what_was_never_proved_is_oldest() {
-        let mut all = ALONE;
-        for (one, expected) in
-            [(ALONE, ALONE), (WallMs(70), WallMs(70)), (ALONE, WallMs(70)), (WallMs(60), WallMs(60))]
-        {
-            add(&mut all, one);
-            assert_eq!(all, expected);
-        }
-        add(&mut all, UNPROVED);
-        assert_eq!(all, UNPROVED);
-    }
-
-    #[test]
-    fn a_partition_is_proved_when_all_pairs_are() {
-        let map = map(3);
-        let proofs = loaded(&MemoryStorage::default(), 1, 1_000);
-        let tree_id = TreeId { partition: PartitionId(5), keyspace: KeyspaceId(map.keyspaces[0].id.0) };
-        let of = |me: u64| proofs.by_partition(&map, NodeId(me))[5];
-        assert_eq!((of(1), of(2), of(3)), (UNPROVED, UNPROVED, ALONE));
-        proofs.prove(NodeId(2), tree_id, WallMs(80));
-        assert_eq!(of(1), UNPROVED, "not yet with the third");
-        proofs.prove(NodeId(3), tree_id, WallMs(90));
-        proofs.prove(NodeId(3), tree_id, WallMs(40));
-        assert_eq!(of(1), WallMs(80));
-        // Each complete exchange turns the exchange before it into a proof.
-        for (at, proved) in [(100, 80), (120, 100), (110, 120)] {
-            [2, 3].into_iter().for_each(|peer| proofs.exchanged(NodeId(peer), tree_id, WallMs(at)));
-            assert_eq!(of(1), WallMs(proved));
-        }
-        let of_keyspace_gone = TreeId { keyspace: KeyspaceId(77), ..tree_id };
-        proofs.prove(NodeId(3), of_keyspace_gone, WallMs(10));
-        assert_eq!((of(1), proofs.state.lock().known.len()), (WallMs(120), 2));
-    }
-
-    fn with_keyspace(map: &ClusterMap, n: u8) -> ClusterMap {
-        let name = format!("space{}", map.keyspaces.len());
-        let conflicts = Conflicts::Lww;
-        let new = NewKeyspace {
-            modes: Default::default(),
-            name,
-            conflicts,
-            n: Some(n),
-            r: None,
-            w: None,
-            sloppy: false,
-            ttl_ms: None,
-        };
-        changed(map, KeyspaceChange::Create(new))
-    }
-
-    #[test]
-    fn the_oldest_proofs_are_those_that_a_look_at_each_tree_finds_while_the_map_changes() {
-        let few = with_keyspace(&map(4), 2);
-        let many = with_keyspace(&with_keyspace(&few, 3), 4);
-        let mut moved = with_keyspace(&with_keyspace(&map(5), 3), 2);
-        moved.layout.owners = Owners::Tables(moved.layout.owners.to_tables(&moved.keyspaces));
-        let maps = [few, many, moved];
-        let me = NodeId(2);
-        let trees = |map: &ClusterMap| -> Vec<(NodeId, TreeId)> {
-            let with = |peer| {
-                shared_trees(map, me, peer, Selection::default()).into_iter().map(move |it| (peer, it.tree))
-            };
-            (3..=5).map(NodeId).flat_map(with).collect()
-        };
-        let proofs = loaded(&MemoryStorage::default(), 1, 1_000);
-        let mut model = BTreeMap::new();
-        let mut rng = StdRng::seed_from_u64(1);
-        for _ in 0..100 {
-            for (peer, tree_id) in trees(&maps[rng.random_range(0..3)]) {
-                if rng.random_bool(0.8) {
-                    let at = WallMs(rng.random_range(10..1_000));
-                    proofs.prove(peer, tree_id, at);
-                    model.entry((peer, tree_id)).and_modify(|known| *known = at.max(*known)).or_insert(at);
-                }
-            }
-            let map = &maps[rng.random_range(0..3)];
-            let wanted = trees(map);
-            model.retain(|key, _| wanted.contains(key));
-            let mut expected = vec![ALONE; 16];
-            for key in wanted {
-                add(
-                    &mut expected[usize::from(key.1.partition.0)],
-                    model.get(&key).copied().unwrap_or(UNPROVED),
-                );
-            }
-            assert_eq!(proofs.by_partition(map, me), expected);
-            assert!(proofs.state.lock().known.keys().eq(model.keys()));
-        }
-    }
-
-    /// The oldest proofs that node 1 has for the partitions 0 to 3.
-    fn of_first(proofs: &Proofs) -> Vec<u64> {
-        proofs.by_partition(&map(3), NodeId(1)).iter().take(4).map(|at| at.0).collect()
-    }
-
-    #[test]
-    fn what_is_proved_survives_a_restart_and_nothing_else_does() {
-        let storage = MemoryStorage::default();
-        let keyspace = map(3).keyspaces[0].id;
-        let proofs = loaded(&storage, 7, 1_000);
-        assert_eq!(store(&proofs, &storage), 0);
-        let prove = |proofs: &Proofs, peer: u64, partition: u16, at: u64| {
-            proofs.prove(NodeId(peer), TreeId { partition: PartitionId(partition), keyspace }, WallMs(at));
-        };
-        for (partition, at) in [(0, 500), (1, 500), (2, 600), (3, 2_000)] {
-            prove(&proofs, 2, partition, at);
-            prove(&proofs, 3, partition, at);
-        }
-        let half = TreeId { partition: PartitionId(4), keyspace };
-        proofs.exchanged(NodeId(2), half, WallMs(600));
-        assert_eq!(of_first(&proofs), [500, 500, 600, 2_000]);
-        assert_eq!((store(&proofs, &storage), store(&proofs, &storage)), (2, 0), "one value for each peer");
-        prove(&proofs, 3, 0, 400);
-        assert_eq!(store(&proofs, &storage), 0, "it was proved later");
-        prove(&proofs, 3, 0, 700);
-        assert_eq!(store(&proofs, &storage), 1);
-
-        // After a restart, a proof with a time in the future is ignored. A complete exchange that was not a
-        // proof yet was not stored.
-        let again = loaded(&storage, 7, 1_000);
-        assert_eq!(of_first(&again), [500, 500, 600, UNPROVED.0]);
-        again.exchanged(NodeId(2), half, WallMs(800));
-        assert_eq!(again.state.lock().known[&(NodeId(2), half)].proved, None);
-        // A new incarnation of the node may have lost data, so it begins without proofs. The proofs that it
-        // stores replace the old ones.
-        let other = loaded(&storage, 8, 1_000);
-        assert_eq!(of_first(&other), [UNPROVED.0; 4]);
-        prove(&other, 3, 0, 900);
-        assert_eq!(store(&other, &storage), 2);
-        assert_eq!(loaded(&storage, 8, 1_000).state.lock().known.len(), 1);
-    }
-
-    #[test]
-    fn a_peer_that_may_have_lost_what_was_proved_is_forgotten() {
-        let storage = MemoryStorage::default();
-        let keyspace = map(3).keyspaces[0].id;
-        let tree_id = TreeId { partition: PartitionId(0), keyspace };
-        let proofs = loaded(&storage, 7, 1_000);
-        [2, 3].iter().for_each(|peer| proofs.prove(NodeId(*peer), tree_id, WallMs(500)));
-        store(&proofs, &storage);
-        storage.write(&proofs.forget(NodeId(3))).expect("written");
-        assert_eq!(of_first(&proofs)[0], UNPROVED.0);
-        let again = loaded(&storage, 7, 1_000);
-        assert_eq!(again.state.lock().known.keys().collect::<Vec<_>>(), [&(NodeId(2), tree_id)]);
-
-        // Node 9 is not in the cluster map, so its proofs are deleted when proofs are stored the next time.
-        proofs.prove(NodeId(9), tree_id, WallMs(500));
-        store(&proofs, &storage);
-        of_first(&proofs);
-        store(&proofs, &storage);
-        assert_eq!(loaded(&storage, 7, 1_000).state.lock().known.len(), 1);
-        // A stored value that can't be decoded is ignored, and deleted when proofs are stored the next time.
-        let key = key_of((NodeId(2), keyspace));
-        let mut batch = Batch::new();
-        batch.put(key.clone(), b"junk");
-        storage.write(&batch).expect("written");
-        let again = loaded(&storage, 7, 1_000);
-        assert_eq!(again.state.lock().known.len(), 0);
-        assert_eq!(store(&again, &storage), 1);
-        assert_eq!(storage.get(&key), Ok(None));
-    }
-
-    #[test]
-    fn what_was_not_stored_is_stored_later() {
-        let proofs = loaded(&MemoryStorage::default(), 7, 1_000);
-        let tree_id = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) };
-        proofs.prove(NodeId(2), tree_id, WallMs(500));
-        let (batch, changed) = proofs.changes().expect("a change");
-        assert!(proofs.changes().is_none());
-        proofs.not_stored(changed);
-        assert_eq!(proofs.changes().map(|(batch, _)| batch), Some(batch));
-    }
-}
+#[path = "proofs_tests.rs"]
+mod tests;

@@ -1,5 +1,7 @@
 //! Lists the Merkle trees that two nodes both have, so that they can compare them.
 
+use std::collections::BTreeSet;
+
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, replicas};
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
@@ -27,10 +29,13 @@ pub struct SharedTree {
 }
 
 /// Each tree comes with its home replicas.
-fn selected(map: &ClusterMap, selection: Selection) -> impl Iterator<Item = (SharedTree, Vec<NodeId>)> {
-    let keyspaces =
-        map.keyspaces.iter().filter(move |of| selection.keyspace.is_none_or(|only| only == of.id));
-    keyspaces.flat_map(move |keyspace| {
+fn selected(
+    map: &ClusterMap,
+    selection: Selection,
+    is_wanted: impl Fn(KeyspaceId) -> bool,
+) -> impl Iterator<Item = (SharedTree, Vec<NodeId>)> {
+    let is_selected = move |id| is_wanted(id) && selection.keyspace.is_none_or(|only| only == id);
+    map.keyspaces.iter().filter(move |of| is_selected(of.id)).flat_map(move |keyspace| {
         let partitions =
             map.partitions.all().filter(move |id| selection.partition.is_none_or(|only| only == *id));
         partitions.map(move |partition| {
@@ -45,7 +50,7 @@ fn selected(map: &ClusterMap, selection: Selection) -> impl Iterator<Item = (Sha
 
 /// The trees of which this node is the only home replica. No comparison meets them.
 pub fn unshared_trees(map: &ClusterMap, me: NodeId, selection: Selection) -> impl Iterator<Item = TreeId> {
-    selected(map, selection).filter(move |(_, homes)| *homes == [me]).map(|(of, _)| of.tree)
+    selected(map, selection, |_| true).filter(move |(_, homes)| *homes == [me]).map(|(of, _)| of.tree)
 }
 
 /// The trees of which both nodes are home replicas, by a cluster map. Nodes that still copy a partition are left
@@ -54,7 +59,26 @@ pub fn unshared_trees(map: &ClusterMap, me: NodeId, selection: Selection) -> imp
 /// The list of each node begins at another tree. If several nodes go through their lists at the same time,
 /// they seldom bring the same record to the same replica.
 pub fn shared_trees(map: &ClusterMap, me: NodeId, peer: NodeId, selection: Selection) -> Vec<SharedTree> {
-    let mut all: Vec<_> = selected(map, selection)
+    shared_of(map, me, peer, selected(map, selection, |_| true))
+}
+
+/// All [`shared_trees`] but those of some keyspaces, which cost nothing here.
+pub fn shared_trees_except(
+    map: &ClusterMap,
+    me: NodeId,
+    peer: NodeId,
+    left_out: &BTreeSet<KeyspaceId>,
+) -> Vec<SharedTree> {
+    shared_of(map, me, peer, selected(map, Selection::default(), |id| !left_out.contains(&id)))
+}
+
+fn shared_of(
+    map: &ClusterMap,
+    me: NodeId,
+    peer: NodeId,
+    trees: impl Iterator<Item = (SharedTree, Vec<NodeId>)>,
+) -> Vec<SharedTree> {
+    let mut all: Vec<_> = trees
         .filter(|(_, homes)| homes.contains(&me) && homes.contains(&peer))
         .map(|(tree, _)| tree)
         .collect();

@@ -739,6 +739,10 @@ pub struct RootsCompared {
     /// complete, so an equal root proves nothing.
     #[prost(uint32, repeated, tag = "2")]
     pub damaged: ::prost::alloc::vec::Vec<u32>,
+    /// Only for a question without roots: the keyspaces in which all trees of this node are complete and empty. Releases
+    /// below level 14 name none.
+    #[prost(uint32, repeated, tag = "3")]
+    pub empty_keyspace_ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// For each tree node of the question: a bit for each child, set if the child differs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

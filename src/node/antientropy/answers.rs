@@ -34,6 +34,9 @@ impl OwnTrees {
     /// Compares the roots of trees. If the asking node had an exchange in progress, it has ended.
     pub fn compare_roots(&self, from: NodeId, map: &ClusterMap, request: &CompareRoots) -> RootsCompared {
         self.leave(from);
+        if request.0.is_empty() {
+            return RootsCompared { empty: self.empty_keyspaces(map), ..RootsCompared::default() };
+        }
         self.committer.pay_debts_of(request.0.iter().map(|root| root.tree));
         let damaged_trees = self.committer.damaged_trees();
         let mut compared = RootsCompared::default();

@@ -1,5 +1,6 @@
 //! The Merkle trees of this node, as the two sides of an exchange use them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::antientropy::engaged::Engaged;
@@ -10,9 +11,10 @@ use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
+use crate::ring::layout::ClusterMap;
 use crate::storage::StorageError;
 use crate::storage::span::Span;
-use crate::types::ids::{NodeId, TreeId};
+use crate::types::ids::{KeyspaceId, NodeId, TreeId};
 
 /// The trees, and which of them are being exchanged.
 #[derive(Clone)]
@@ -38,6 +40,17 @@ impl OwnTrees {
     /// is being rebuilt, or this node still receives its records in pages.
     pub fn root(&self, forest: &Forest, tree: TreeId) -> Option<(Sum, u64)> {
         if self.refill.is_held_back(tree) { None } else { forest.root(tree) }
+    }
+
+    /// The keyspaces in which [`OwnTrees::root`] would say of each tree that it is empty, and no tree is damaged.
+    pub fn empty_keyspaces(&self, map: &ClusterMap) -> BTreeSet<KeyspaceId> {
+        if self.refill.is_filling() {
+            return BTreeSet::new();
+        }
+        // The forest comes first, because a record that is set aside as damaged leaves its tree.
+        let mut in_use = self.committer.with_forest(Forest::keyspaces_in_use);
+        in_use.extend(self.committer.damaged_trees().iter().map(|tree| tree.keyspace));
+        map.keyspaces.iter().map(|keyspace| keyspace.id).filter(|id| !in_use.contains(id)).collect()
     }
 
     /// Whether `asker` may exchange a tree now, because no other node is exchanging it. An exchange with long

@@ -3,7 +3,8 @@
 //! Of each pair of nodes, the one with the lower id begins. It compares all trees that both nodes have, one
 //! group after the other. `src/antientropy/pass.rs` decides about their order, and when to give up. A pass
 //! may end early, because the peer does not answer. The next pass then starts from the beginning. For trees
-//! that are equal already, it only compares the roots.
+//! that are equal already, it only compares the roots. A keyspace that is empty on both nodes is proved as a whole, so
+//! idle tables cost next to nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::antientropy::pace::NextPass;
 use crate::antientropy::pass::{Effect, Event, Exchanged, Pass, Root};
 use crate::antientropy::progress::{Activity, Progress, Purpose};
 use crate::antientropy::proofs::{ALONE, Proofs};
-use crate::antientropy::shared::{Selection, SharedTree, is_shared, shared_trees};
+use crate::antientropy::shared::{SharedTree, is_shared, shared_trees_except};
 use crate::antientropy::tree::{Salt, Sum};
 use crate::machine::Machine as _;
 use crate::node::config::RepairConfig;
@@ -26,7 +27,7 @@ use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::trees::{CompareRoots, RootVerdict, RootsCompared, TreeRoot};
 use crate::telemetry::workers::Work;
 use crate::types::backlog::Backlog;
-use crate::types::ids::{NodeId, TreeId};
+use crate::types::ids::{KeyspaceId, NodeId, TreeId};
 use crate::types::limits::EXCHANGE_ROOTS;
 use crate::types::time::{Mono, WallMs};
 
@@ -35,6 +36,9 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// How often new proofs are stored.
 const PROOFS_STORED_EVERY: Duration = Duration::from_secs(5);
+
+/// How long a peer may take to name its empty keyspaces. After that, all trees are compared.
+const EMPTY_ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Anti-entropy of a node.
 pub struct Repairs {
@@ -108,7 +112,8 @@ impl Repairs {
                 if self.parts.links.up(peer).is_none() {
                     next.peer_is_away(clock.mono());
                 } else if next.is_due(clock.mono()) {
-                    let all = shared_trees(&map, me, peer, Selection::default());
+                    let empty = self.prove_empty(&map, peer).await;
+                    let all = shared_trees_except(&map, me, peer, &empty);
                     let unseen = watch::Sender::new(Progress::default());
                     let undone = self.pass(peer, all, &unseen, Purpose::Schedule).await;
                     self.show_age(&map);
@@ -123,6 +128,23 @@ impl Repairs {
             let waited = next_passes.values().map(|next| next.waited(clock.mono())).max();
             self.show_obstacles(peers().collect(), &problems, waited.unwrap_or_default());
         }
+    }
+
+    /// Finds and proves the keyspaces that are empty here and on a peer.
+    async fn prove_empty(&self, map: &Arc<ClusterMap>, peer: NodeId) -> BTreeSet<KeyspaceId> {
+        let ExchangeParts { trees, links, mode, .. } = &self.parts;
+        // The proofs must know which trees the map has.
+        self.proofs(map);
+        let began = trees.clock.wall();
+        let (trees, map) = (trees.clone(), map.clone());
+        let mut empty = mode.run_apart(move || trees.empty_keyspaces(&map)).await.unwrap_or_default();
+        if !empty.is_empty() {
+            let theirs =
+                links.ask(peer, CompareRoots(Vec::new()), EMPTY_ANSWER_WITHIN).await.unwrap_or_default();
+            empty = &empty & &theirs.empty;
+        }
+        self.proofs.prove_empty(peer, &empty, began);
+        empty
     }
 
     /// Compares trees with a peer, and makes them equal. Returns the trees that must be compared again.
@@ -417,7 +439,7 @@ impl Repairs {
         }
         let now = self.parts.trees.clock.wall();
         let roots = self.roots(talk.peer, &group.exchanged).await;
-        let RootsCompared { verdicts, damaged } = talk.ask(CompareRoots(roots.clone())).await?;
+        let RootsCompared { verdicts, damaged, .. } = talk.ask(CompareRoots(roots.clone())).await?;
         let verdicts: BTreeMap<usize, RootVerdict> = verdicts.into_iter().collect();
         // The exchange may have met damage, on either node. A record that is set aside then is in neither root.
         let own_damaged = self.parts.trees.committer.damaged_trees();

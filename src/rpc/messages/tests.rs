@@ -178,7 +178,8 @@ fn requests_about_trees_arrive() {
     let roots = [Sum::default(), Sum(7)].map(|sum| TreeRoot { tree: TREE, sum, items: 2 });
     let verdicts = vec![(0, RootVerdict::Differs(9)), (1, RootVerdict::NotReady), (2, RootVerdict::NotMine)];
     let damaged = BTreeSet::from([1]);
-    assert_travels!(CompareRoots, CompareRoots(roots.to_vec()), RootsCompared { verdicts, damaged });
+    let empty = BTreeSet::from([TREE.keyspace]);
+    assert_travels!(CompareRoots, CompareRoots(roots.to_vec()), RootsCompared { verdicts, damaged, empty });
     for salt in [Salt::WIDE, Salt::drawn(7 << 32)] {
         let node = TreeNode::new(4, 3).expect("a node");
         let children: Vec<TreeNode> = node.children().collect();

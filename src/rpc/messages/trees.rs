@@ -28,7 +28,7 @@ pub struct TreeRoot {
     pub items: u64,
 }
 
-/// Asks which of these trees differ from the trees of the answering node.
+/// Asks which of these trees differ from the trees of the answering node. Without any tree, it asks for the empty keyspaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompareRoots(pub Vec<TreeRoot>);
 
@@ -51,6 +51,8 @@ pub struct RootsCompared {
     /// The trees that have damaged records on the answering node. An equal root does not mean that such a
     /// tree is equal.
     pub damaged: BTreeSet<usize>,
+    /// Only for a request without roots: the keyspaces in which all trees of the answering node are complete and empty.
+    pub empty: BTreeSet<KeyspaceId>,
 }
 
 fn number(count: usize) -> u32 {
@@ -111,6 +113,7 @@ impl PeerRequest for CompareRoots {
         answer::Kind::Roots(proto::RootsCompared {
             verdicts: answer.verdicts.into_iter().map(verdict).collect(),
             damaged: answer.damaged.into_iter().map(number).collect(),
+            empty_keyspace_ids: answer.empty.into_iter().map(|id| id.0).collect(),
         })
     }
 
@@ -128,6 +131,7 @@ impl PeerRequest for CompareRoots {
         Some(RootsCompared {
             verdicts: roots.verdicts.into_iter().map(verdict).collect(),
             damaged: roots.damaged.into_iter().map(|at| at as usize).collect(),
+            empty: roots.empty_keyspace_ids.into_iter().map(KeyspaceId).collect(),
         })
     }
 }
