@@ -43,11 +43,15 @@ pub enum Work {
     Expiry,
     /// Finishes the transactions whose nodes have died or given up.
     Transactions,
+    /// Forgets the request ids that can't be repeated any more.
+    RequestIds,
+    /// Trims the journals of feeds to their size.
+    Journals,
 }
 
 impl Work {
     /// All kinds, in the order in which they are shown.
-    pub const ALL: [Work; 14] = [
+    pub const ALL: [Work; 16] = [
         Work::AntiEntropy,
         Work::Hints,
         Work::Refill,
@@ -62,6 +66,8 @@ impl Work {
         Work::Indexes,
         Work::Expiry,
         Work::Transactions,
+        Work::RequestIds,
+        Work::Journals,
     ];
 
     /// The name that operators see.
@@ -81,6 +87,8 @@ impl Work {
             Work::Indexes => "indexes",
             Work::Expiry => "expired items",
             Work::Transactions => "transactions",
+            Work::RequestIds => "request ids",
+            Work::Journals => "journals",
         }
     }
 
@@ -100,7 +108,7 @@ impl Work {
             Work::LostRanges => "ranges",
             Work::Expiry => "tables",
             Work::Transactions => "transactions",
-            Work::Compaction => "",
+            Work::Compaction | Work::RequestIds | Work::Journals => "",
         }
     }
 
@@ -276,6 +284,11 @@ impl Workers {
             let finished = finished.or(status.finished);
             *status = WorkStatus { finished, ..WorkStatus::default() };
         });
+    }
+
+    /// Notes that a job has nothing to do. If it was running, it has finished `now`.
+    pub fn ended(&self, work: Work, now: WallMs) {
+        self.idle(work, (self.status(work).state == WorkState::Running).then_some(now));
     }
 
     /// Notes that the configuration has switched a job off. `key` is the key that does this.

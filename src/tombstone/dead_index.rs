@@ -45,11 +45,11 @@ pub struct DeadEntry {
 }
 
 /// Entries of one tree that a reader had no use for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Skipped {
     /// Of each group, only the first [`DEAD_COUNTED`] count.
     pub entries: usize,
-    pub oldest: WallMs,
+    pub oldest: DeadEntry,
 }
 
 /// A stretch of the index.
@@ -90,13 +90,16 @@ impl DeadPage {
                 }
                 seen += 1;
                 let tree = TreeId { partition, keyspace };
+                let entry = || DeadEntry { listed_at, storage_key: storage_key.to_vec() };
                 if Some(listed_at) <= wanted(tree) {
                     bytes += storage_key.len();
-                    let entry = DeadEntry { listed_at, storage_key: storage_key.to_vec() };
-                    page.entries.entry(tree).or_default().push(entry);
+                    page.entries.entry(tree).or_default().push(entry());
                     return true;
                 }
-                page.skipped.entry(tree).or_insert(Skipped { entries: 0, oldest: listed_at }).entries += 1;
+                page.skipped
+                    .entry(tree)
+                    .or_insert_with(|| Skipped { entries: 0, oldest: entry() })
+                    .entries += 1;
                 if group.replace((listed_at, tree)) != Some((listed_at, tree)) {
                     skipped_of_group = 0;
                 }

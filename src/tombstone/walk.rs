@@ -2,7 +2,8 @@
 //!
 //! The job follows the entries as they come due, so it does not cross the engine's deletes of earlier ones. Now and then it begins a new
 //! *pass* from the start, for the entries that it had to leave, or that were written behind it. The more it has read in vain, the
-//! later that is. So entries that wait for a node cost less than a hundredth of a CPU core, however many there are.
+//! later that is. So entries that wait for a node cost less than a hundredth of a CPU core, however many there are. A job that
+//! finds out that their wait is over can have the pass earlier.
 
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ pub struct Walk {
     /// The time between two passes, if this one ended now.
     pause: Duration,
     least_pause: Duration,
-    /// `None` until this pass has come to the entries that are not due yet.
-    next_pass: Option<Mono>,
+    /// The earliest and the usual time of the next pass. `None` until this one has come to the entries that are not due yet.
+    next_pass: Option<(Mono, Mono)>,
     /// When the job last had a page with work, or nothing more to read.
     measured: Mono,
     /// The age of the entry after the last page with work, until the job has caught up.
@@ -66,11 +67,21 @@ impl Walk {
 
     /// Goes back to the start if it is time for that, and says so.
     pub fn begins_pass(&mut self, now: Mono) -> bool {
-        let is_due = self.next_pass.is_some_and(|at| at <= now);
+        let is_due = self.next_pass.is_some_and(|(_, at)| at <= now);
         if is_due {
             *self = Walk { age_of_work: self.age_of_work, ..Walk::new(self.measured, self.least_pause) };
         }
         is_due
+    }
+
+    /// Whether the next pass would be due if nothing had been read in vain.
+    pub fn is_put_off(&self, now: Mono) -> bool {
+        self.next_pass.is_some_and(|(earliest, _)| earliest <= now)
+    }
+
+    /// Lets the next pass begin at its earliest time.
+    pub fn hurry(&mut self) {
+        self.next_pass = self.next_pass.map(|(earliest, _)| (earliest, earliest));
     }
 
     pub fn advance(&mut self, now: Mono, stride: Stride) {
@@ -87,7 +98,7 @@ impl Walk {
             None => {
                 self.measured = now;
                 self.age_of_work = Duration::ZERO;
-                self.next_pass.get_or_insert(now + self.pause);
+                self.next_pass.get_or_insert((now + self.least_pause, now + self.pause));
             }
         }
     }
@@ -120,6 +131,15 @@ mod tests {
             assert!(walk.begins_pass(at(seconds)) && walk.position().is_empty());
             assert!(!walk.begins_pass(at(1_000)), "a pass that has not caught up goes on");
         }
+    }
+
+    #[test]
+    fn a_pass_that_is_hurried_keeps_the_least_pause() {
+        let mut walk = Walk::new(at(0), Duration::from_secs(10));
+        walk.advance(at(0), Stride { next: vec![1], skipped: 1_000_000, ..Stride::default() });
+        assert!(!walk.is_put_off(at(9)) && walk.is_put_off(at(10)));
+        walk.hurry();
+        assert!(!walk.begins_pass(at(9)) && walk.begins_pass(at(10)));
     }
 
     /// The slowdown of writes reads the job's speed from this age.

@@ -376,7 +376,12 @@ impl Node {
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
         node.tasks.spawn(
             "request ids",
-            forget_requests(core.committer.clone(), core.admission.clone(), core.clock()),
+            forget_requests(
+                core.committer.clone(),
+                core.admission.clone(),
+                core.clock(),
+                core.metrics.clone(),
+            ),
         );
         let trimmer = Trimmer {
             committer: core.committer.clone(),

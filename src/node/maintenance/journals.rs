@@ -11,6 +11,7 @@ use crate::node::store::Committer;
 use crate::replica::journal::{self, Head, Heads};
 use crate::storage::{Batch, StorageError};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::workers::Work;
 use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::MapVersion;
@@ -33,13 +34,26 @@ impl Trimmer {
     pub async fn run(self) {
         let mut tails = Heads::new();
         let mut began = self.clock.mono();
+        // A pass trims what has become too much since the start of the last one that has succeeded.
+        let mut due_since = began;
+        let workers = &self.metrics.workers;
         while !self.committer.has_failed() {
             tokio::time::sleep(PASS_EVERY.saturating_sub(self.since(began))).await;
-            // A pass trims what has become too much since the start of the one before.
-            let due_since = std::mem::replace(&mut began, self.clock.mono());
+            began = self.clock.mono();
             match self.pass(&mut tails, due_since).await {
-                Ok(bytes) => drop(self.metrics.journal_bytes.set(bytes)),
-                Err(cause) => tracing::warn!(?cause, "the journals can't be trimmed now"),
+                Ok(bytes) => {
+                    due_since = began;
+                    self.metrics.journal_bytes.set(bytes);
+                    workers.ended(Work::Journals, self.clock.wall());
+                }
+                Err(cause) => {
+                    tracing::warn!(%cause, "the journals can't be trimmed now");
+                    workers.failed(Work::Journals);
+                    workers.backlog(
+                        Work::Journals,
+                        Backlog { oldest: self.since(due_since), workable: Duration::ZERO },
+                    );
+                }
             }
         }
     }
@@ -99,6 +113,8 @@ impl Trimmer {
                 tails.insert(feed, tail);
                 return Ok(());
             }
+            self.metrics.workers.running(Work::Journals, 0, 0);
+            self.metrics.workers.backlog(Work::Journals, backlog);
             self.committer.write_patiently(batch).await?;
             tails.insert(feed, tail);
             tokio::time::sleep(backlog.rest(self.since(began), self.admission.is_busy())).await;

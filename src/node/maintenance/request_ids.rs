@@ -1,11 +1,15 @@
 //! Forgets the outcomes of requests whose time is over (see `src/replica/requests.rs`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::admission::Admission;
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::workers::Work;
+use crate::types::backlog::Backlog;
 use crate::types::limits::COMMIT_GROUP;
 
 /// How many entries are deleted at once while there is no backlog.
@@ -14,7 +18,13 @@ const FORGET_AT_ONCE: usize = 2 * COMMIT_GROUP;
 const FORGET_EVERY: Duration = Duration::from_secs(1);
 
 /// Forgets old request ids, for as long as the node runs.
-pub async fn forget_requests(committer: Committer, admission: Arc<Admission>, clock: Arc<dyn Clock>) {
+pub async fn forget_requests(
+    committer: Committer,
+    admission: Arc<Admission>,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+) {
+    let workers = &metrics.workers;
     loop {
         let began = clock.mono();
         let step = committer.forget_requests(committer.requests_backlog().step_size(FORGET_AT_ONCE)).await;
@@ -22,10 +32,18 @@ pub async fn forget_requests(committer: Committer, admission: Arc<Admission>, cl
         let backlog = committer.requests_backlog();
         let gathering = FORGET_EVERY.saturating_sub(backlog.workable);
         let rest = match step {
-            Ok(true) => gathering.max(backlog.rest(took, admission.is_busy())),
-            Ok(false) => FORGET_EVERY,
+            Ok(true) => {
+                workers.running(Work::RequestIds, 0, 0);
+                workers.backlog(Work::RequestIds, backlog);
+                gathering.max(backlog.rest(took, admission.is_busy()))
+            }
+            Ok(false) => {
+                workers.ended(Work::RequestIds, clock.wall());
+                FORGET_EVERY
+            }
             Err(cause) => {
-                tracing::debug!(?cause, "old request ids can't be forgotten now");
+                workers.waiting(Work::RequestIds, 0, &cause.to_string(), BTreeSet::new());
+                workers.backlog(Work::RequestIds, Backlog { workable: Duration::ZERO, ..backlog });
                 FORGET_EVERY
             }
         };

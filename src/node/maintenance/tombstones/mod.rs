@@ -8,24 +8,29 @@
 //!
 //! A node that does not lead a tree looks at its entries only in a later pass, when the leader should have been there. Only the entries
 //! of renewals and of overwritten records are left then.
+//!
+//! Many entries that must wait put the next pass off for minutes. Meanwhile the job tries a single one now and then, and so finds out
+//! when the wait is over, whatever its reason was.
 
 mod batch;
 mod duty;
 mod fence;
 mod leader;
 pub mod parts;
+mod pass;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
 
-use self::batch::{Worked, work_off};
+use self::batch::work_off;
 use self::duty::Duty;
 use self::fence::SharedFence;
 use self::parts::ReaperParts;
+use self::pass::{Batch, Pass};
 use crate::node::host::log_pace::LogPace;
 use crate::storage::StorageError;
 use crate::telemetry::workers::Work;
@@ -34,72 +39,9 @@ use crate::tombstone::due::DueTombstones;
 use crate::tombstone::reap::Outcome;
 use crate::tombstone::walk::{Stride, Walk};
 use crate::types::backlog::Backlog;
-use crate::types::ids::{NodeId, TreeId};
+use crate::types::ids::TreeId;
 use crate::types::limits::{REAP_RECORDS, REAPS_AT_ONCE, SWEEP_REST_MAX};
-use crate::types::time::{Mono, WallMs, millis};
-
-/// What one pass has found.
-#[derive(Default)]
-struct Pass {
-    /// The trees that must wait for the next pass, by the answers of their voters. Each has the nodes that have failed.
-    held_up: BTreeMap<TreeId, BTreeSet<NodeId>>,
-    /// The voters that have let a request time out. All of their trees wait, or each would cost that time.
-    stalled: BTreeSet<NodeId>,
-    /// When the voters that have failed are asked again, if the pass lasts that long.
-    retry_at: Option<Mono>,
-    /// For the trees that others lead, how many records were still there.
-    unpurged: BTreeMap<TreeId, usize>,
-    due: DueTombstones,
-    /// The time of the oldest entry that `due` counts.
-    oldest: Option<WallMs>,
-}
-
-impl Pass {
-    fn leave(&mut self, entries: usize, oldest: WallMs, waits_for: &BTreeSet<NodeId>) {
-        if entries > 0 {
-            self.due.add(entries, waits_for);
-            self.oldest = Some(self.oldest.map_or(oldest, |known| known.min(oldest)));
-        }
-    }
-
-    /// Notes what came of a batch. Returns how many of its entries remain.
-    fn note(&mut self, batch: &Batch, Worked { done, settled, outcome }: Worked) -> usize {
-        let left = batch.entries.saturating_sub(done);
-        let (is_held_up, waits_for) = match outcome {
-            Outcome::WaitsFor(node) => (true, BTreeSet::from([node])),
-            Outcome::TooEarly => (settled == 0, BTreeSet::new()),
-            Outcome::Purged(_) if batch.leads => (false, BTreeSet::new()),
-            Outcome::Purged(_) => {
-                // So many records show that the leader is behind. The younger ones need not be read either.
-                let unpurged = self.unpurged.entry(batch.tree).or_default();
-                *unpurged += left;
-                (*unpurged >= REAP_RECORDS, BTreeSet::new())
-            }
-        };
-        if batch.leads {
-            self.leave(left, batch.oldest, &waits_for);
-        }
-        if is_held_up {
-            self.held_up.insert(batch.tree, waits_for);
-        }
-        left
-    }
-
-    fn forget_old_failures(&mut self, now: Mono) {
-        if self.retry_at.take_if(|at| *at <= now).is_some() {
-            self.held_up.retain(|_, failed| failed.is_empty());
-            self.stalled.clear();
-        }
-    }
-}
-
-/// Describes some entries of one tree.
-struct Batch {
-    tree: TreeId,
-    leads: bool,
-    entries: usize,
-    oldest: WallMs,
-}
+use crate::types::time::{WallMs, millis};
 
 /// Purges the dead records of a node.
 pub struct Reaper {
@@ -140,6 +82,9 @@ impl Reaper {
         let mut rest = interval;
         loop {
             tokio::time::sleep(rest).await;
+            if self.walk.is_put_off(parts.clock.mono()) && self.can_go_on().await {
+                self.walk.hurry();
+            }
             let began = parts.clock.mono();
             if self.walk.begins_pass(began) {
                 self.pass = Pass::default();
@@ -174,6 +119,15 @@ impl Reaper {
             }
             workers.backlog(Work::Tombstones, backlog);
         }
+    }
+
+    /// Tries one of the entries that this pass has left.
+    async fn can_go_on(&mut self) -> bool {
+        let Some((tree, entry)) = self.pass.next_sample() else { return false };
+        let map = self.parts.consensus.maps.current();
+        let duty = self.parts.duty(&map, tree, &self.pass.stalled);
+        Some(entry.listed_at) <= duty.until
+            && work_off(&self.parts, &self.fence, &map, tree, vec![entry], duty.leads).await.done > 0
     }
 
     /// Shows to operators how many tombstones wait, and for which nodes.
@@ -227,7 +181,7 @@ impl Reaper {
     async fn stride(&mut self, horizon: WallMs) -> Result<Stride, StorageError> {
         let (page, duties) = self.read(horizon).await?;
         for (tree, skipped) in page.skipped.iter().filter(|(tree, _)| duties[*tree].leads) {
-            self.pass.leave(skipped.entries, skipped.oldest, &duties[tree].waits_for);
+            self.pass.leave(*tree, skipped.entries, &skipped.oldest, &duties[tree].waits_for);
         }
         let skipped = page.skipped_entries();
         let next_age = page.next_at.map(|at| age(at, horizon));
@@ -250,14 +204,14 @@ impl Reaper {
         for (tree, entries) in batches {
             // A voter may have failed, or the owners may have changed, since the page was read.
             let Duty { leads, until, waits_for } = parts.duty(&map, *tree, &self.pass.stalled);
-            let batch = Batch { tree: *tree, leads, entries: entries.len(), oldest: entries[0].listed_at };
+            let batch = Batch { tree: *tree, leads, entries };
             let failed = self.pass.held_up.get(tree);
             if until.is_some() && failed.is_none() {
                 running.push(work_off(parts, &self.fence, &map, *tree, entries.to_vec(), leads));
                 begun.push(batch);
             } else if leads {
                 let waits_for = failed.cloned().unwrap_or(waits_for);
-                self.pass.leave(batch.entries, batch.oldest, &waits_for);
+                self.pass.leave(*tree, entries.len(), &entries[0], &waits_for);
             }
         }
         let began = parts.clock.mono();
