@@ -52,13 +52,17 @@ class Settings:
     output: Path
 
 
-def start(cluster: Cluster, interface: str, grace: int, has_deaths: bool) -> None:
-    cluster.variables |= {
+def grace_variables(grace: int) -> dict[str, str]:
+    return {
         "QUORAL_REPAIR_TOMBSTONE_GRACE_MS": str(grace * 1000),
         # The grace must be longer than these two and the clocks' skew of half a second together.
         "QUORAL_HINTS_WINDOW_MS": str(grace * 500),
         "QUORAL_REPAIR_MESSAGE_AGE_MS": str(min(grace * 250, MESSAGE_AGE_MAX_MS)),
     }
+
+
+def start(cluster: Cluster, interface: str, grace: int, has_deaths: bool) -> None:
+    cluster.variables |= grace_variables(grace)
     if interface == "dynamodb":
         server = dynamodb.start(cluster)
         dynamodb.create_table(server, id="HASH")
