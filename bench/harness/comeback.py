@@ -1,4 +1,4 @@
-"""The event `comeback`: a node is away under half of the full load, gets no hints, and catches up while the load goes on."""
+"""The event `comeback`: a node is away under half of the full load, and then catches up without hints."""
 
 from __future__ import annotations
 
@@ -48,13 +48,13 @@ def come_back(cluster: Cluster, node: int, absence: int) -> None:
         load.kill()
     time.sleep(2 * COUNTED_EVERY_SECONDS)
     print(f"=> n{node} has missed {missed:.0f} puts, and has caught up after {seconds:.1f} s")
-    print(f"=> that is {seconds / absence:.2f} of its absence; {reached:.0f} of {rate} puts a second were stored meanwhile")
+    print(f"=> that is {seconds / absence:.2f} of its absence, with {reached:.0f} of {rate} puts a second meanwhile")
     print(f"=> a second after the end of the load, it lacks {lacks(cluster, node):.0f} records")
 
 
 def measure(run: Run) -> None:
     for binary in run.each_binary():
-        # Of two nodes, the one with the lower id compares their trees. So the first node fetches, and the last is sent to.
+        # Of two nodes, the one with the lower id compares their trees. So n1 fetches, and n3 is sent to.
         for node in (1, 3):
             with run.cluster(binary, 3) as cluster:
                 cluster.variables["QUORAL_HINTS_WINDOW_MS"] = "0"

@@ -1,4 +1,4 @@
-"""The events `backlog` and `queue`: what very many dead rows cost while they wait, when they are purged, and to a read."""
+"""The events `backlog` and `queue`: what many dead rows cost while they wait, when they are purged, and to a read."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def measure_backlog(run: Run) -> None:
         cluster.start_all(only=(3,))
         seconds, cpu = purge(cluster, live=0)
         print(f"=> {dead} dead records were purged in {seconds:.0f} s, or {dead / seconds:.0f} a second")
-        print(f"=> memory of n1: {memory // 1024} MiB before the purge, and at most {cluster.most_memory()} MiB on any node")
+        print(f"=> memory: n1 had {memory // 1024} MiB before, and no node more than {cluster.most_memory()} MiB")
 
         cluster.kill(3)
         time.sleep(FIRST_PASS_SECONDS)
@@ -140,7 +140,7 @@ def compare_reads(title: str, cluster: Cluster, rounds: int) -> None:
                 read_first(connection, key)
             costs[key].append(cluster.usage().since(before).seconds / READS_OF_TURN * 1e6)
     behind, plain = (statistics.median(costs[key]) for key in costs)
-    print(f"=> {title}: a repeated read takes {behind:.0f} µs of CPU time, and {plain:.0f} µs without; ratio {behind / plain:.2f}")
+    print(f"=> {title}, CPU time of a read: {behind:.0f} µs, and {plain:.0f} µs without; ratio {behind / plain:.2f}")
 
 
 def measure_queue(run: Run) -> None:
