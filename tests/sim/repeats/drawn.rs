@@ -20,7 +20,10 @@ use std::time::Duration;
 use quoral::effort::effort;
 use quoral::node::store::offers::OVERRULED;
 use quoral::proto::GetRequest;
+use quoral::quorum::recall::Memory;
+use quoral::quorum::rescue;
 use quoral::ring::release::ReleaseLevel;
+use quoral::ring::route::Route;
 use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::staging::ClusterEdit;
 use rand::rngs::StdRng;
@@ -260,8 +263,17 @@ async fn is_blocked(reader: &Client, ask: &Ask) -> bool {
     reader.kv_of(ask.node).get(get).await.is_err_and(|status| status.message().contains(OVERRULED))
 }
 
-/// Ends all faults. Then each key must be read from all replicas, written, and read again. A rescue can't trust a replica without a
-/// past (the caveats of `src/quorum/rescue.rs`), so beside one, a blocked key need only be read after it was written.
+/// Whether a replica of the key is new or has lost its disk, so that a rescue does not trust it.
+fn has_new_replica(cluster: &Cluster, space: &Space, key: &str) -> bool {
+    let route = Route::find(Arc::new(cluster.newest_map()), &space.name, key.as_bytes()).expect("a route");
+    let homes = cluster.hosts.iter().filter(|host| route.homes.contains(&host.id));
+    homes.filter_map(|host| host.service()).any(|node| {
+        node.coordinator.committer.request_memory(route.tree(), Some(rescue::ID_AGE)) != Memory::Whole
+    })
+}
+
+/// Ends all faults. Then each key must be read from all replicas, written, and read again. If a key has a new replica, its gets may be
+/// blocked until it is written (the caveats of `src/quorum/rescue.rs`).
 fn calm(cluster: &mut Cluster, scenario: &Scenario, totals: Rc<RefCell<Totals>>) -> Vec<Finding> {
     cluster.heal();
     // A link that a fault has broken counts as up until its node has noticed the silence.
@@ -283,24 +295,26 @@ fn calm(cluster: &mut Cluster, scenario: &Scenario, totals: Rc<RefCell<Totals>>)
     let space = scenario.space();
     let has_succeeded = Rc::new(RefCell::new(false));
     let succeeded = has_succeeded.clone();
-    let has_new_replica = scenario.new_replica_ms(&cluster.recorder.notes()).is_some();
+    let keys = Vec::from_iter(keys.into_iter().map(|key| (has_new_replica(cluster, &space, &key), key)));
     let mut until = cluster.now_ms() + RECOVERY_MS;
     cluster.client("reader", async move {
         let mut reader = Client::new(READER, &names, PATIENCE, recorder);
-        for key in keys {
+        for (may_be_blocked, key) in keys {
             let ask = Ask { node: 0, level: Some(space.n), space: space.clone(), key, timeout_ms: 2_000 };
-            let mut needs_write = false;
-            while !((needs_write || reader.get(&ask).await)
-                && reader.put(&ask).await
-                && reader.get(&ask).await)
-            {
+            while !reader.get(&ask).await {
                 if now_ms() > until {
-                    if needs_write || !has_new_replica || !is_blocked(&reader, &ask).await {
+                    if !may_be_blocked || !is_blocked(&reader, &ask).await {
                         return;
                     }
                     totals.borrow_mut().add("keys.blocked", 1);
-                    needs_write = true;
                     until += RECOVERY_MS;
+                    break;
+                }
+                sleep(Duration::from_millis(200)).await;
+            }
+            while !(reader.put(&ask).await && reader.get(&ask).await) {
+                if now_ms() > until {
+                    return;
                 }
                 sleep(Duration::from_millis(200)).await;
             }

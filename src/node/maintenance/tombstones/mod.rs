@@ -10,7 +10,7 @@
 //! of renewals and of overwritten records are left then.
 //!
 //! Many entries that must wait put the next pass off for minutes. Meanwhile the job tries a single one now and then, and so finds out
-//! when the wait is over, whatever its reason was.
+//! when a voter is back or its probation is over.
 
 mod batch;
 mod duty;
@@ -122,8 +122,8 @@ impl Reaper {
     }
 
     /// Tries one of the entries that this pass has left.
-    async fn can_go_on(&mut self) -> bool {
-        let Some((tree, entry)) = self.pass.next_sample() else { return false };
+    async fn can_go_on(&self) -> bool {
+        let Some((tree, entry)) = self.pass.sample() else { return false };
         let map = self.parts.consensus.maps.current();
         let duty = self.parts.duty(&map, tree, &self.pass.stalled);
         Some(entry.listed_at) <= duty.until

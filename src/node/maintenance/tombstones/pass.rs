@@ -1,7 +1,6 @@
 //! Keeps account of the entries that one pass over the index of dead records had to leave, and of the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use super::batch::Worked;
 use crate::tombstone::dead_index::DeadEntry;
@@ -25,10 +24,8 @@ pub(super) struct Pass {
     pub due: DueTombstones,
     /// The time of the oldest entry that `due` counts.
     pub oldest: Option<WallMs>,
-    /// The oldest such entry of each tree.
-    samples: BTreeMap<TreeId, DeadEntry>,
-    /// The tree whose sample was taken last.
-    sampled: Option<TreeId>,
+    /// How many entries of each tree `due` counts, and one from the first batch or group with any of them.
+    left: BTreeMap<TreeId, (usize, DeadEntry)>,
 }
 
 impl Pass {
@@ -36,17 +33,13 @@ impl Pass {
         if entries > 0 {
             self.due.add(entries, waits_for);
             self.oldest = Some(self.oldest.map_or(oldest.listed_at, |known| known.min(oldest.listed_at)));
-            self.samples.entry(tree).or_insert_with(|| oldest.clone());
+            self.left.entry(tree).or_insert_with(|| (0, oldest.clone())).0 += entries;
         }
     }
 
-    /// An entry that had to be left. The trees take turns.
-    pub fn next_sample(&mut self) -> Option<(TreeId, DeadEntry)> {
-        let later = self
-            .sampled
-            .and_then(|last| self.samples.range((Bound::Excluded(last), Bound::Unbounded)).next());
-        let (tree, entry) = later.or_else(|| self.samples.first_key_value())?;
-        self.sampled = Some(*tree);
+    /// An entry of the tree of which most were left. A few entries that can go are no reason to read many others in vain again.
+    pub fn sample(&self) -> Option<(TreeId, DeadEntry)> {
+        let (tree, (_, entry)) = self.left.iter().max_by_key(|(_, (count, _))| count)?;
         Some((*tree, entry.clone()))
     }
 
@@ -86,4 +79,23 @@ pub(super) struct Batch<'a> {
     pub tree: TreeId,
     pub leads: bool,
     pub entries: &'a [DeadEntry],
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::ids::{KeyspaceId, PartitionId};
+
+    #[test]
+    fn the_sample_is_the_oldest_entry_of_the_tree_of_which_most_were_left() {
+        let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(1) };
+        let entry = |at| DeadEntry { listed_at: WallMs(at), storage_key: Vec::new() };
+        let mut pass = Pass::default();
+        pass.leave(tree(0), 0, &entry(1), &BTreeSet::new());
+        assert_eq!(pass.sample(), None);
+        for (partition, entries, at) in [(1, 5, 10), (2, 4, 20), (2, 4, 30), (3, 7, 40)] {
+            pass.leave(tree(partition), entries, &entry(at), &BTreeSet::new());
+        }
+        assert_eq!(pass.sample(), Some((tree(2), entry(20))));
+    }
 }
