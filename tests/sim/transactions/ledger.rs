@@ -1,7 +1,10 @@
 //! For how long the ledger keeps the record of a finished transaction. Long ticks make the ten minutes cheap.
 
+use std::time::Duration;
+
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
+use quoral::telemetry::workers::Work;
 use quoral::types::limits::REQUEST_MEMORY;
 use quoral::types::time::millis;
 
@@ -39,6 +42,12 @@ fn an_expired_record_answers_repeats_and_is_purged_soon_after_ten_minutes() {
     let ten_minutes_later = cluster.now_ms() + millis(REQUEST_MEMORY);
     cluster.run_for(60_000);
     assert_eq!(operator.run(&mut cluster, transact()), first);
+    let node = cluster.hosts[0].service().expect("the node runs");
+    let status = node.coordinator.metrics.workers.status(Work::Tombstones);
+    assert!(
+        status.left == 0 && status.backlog.oldest < Duration::from_secs(5),
+        "it is not due yet: {status:?}"
+    );
     // No client of a simulation may run for ten minutes.
     drop(operator);
 

@@ -16,7 +16,7 @@ use crate::tombstone::due::DeadRecord;
 use crate::tombstone::reap::Outcome;
 use crate::types::ids::TreeId;
 
-/// The entries of a batch, by what their records need. Those of records that must stay for now are left out.
+/// The entries of a batch, by what their records need. Those of damaged records are left out.
 #[derive(Default)]
 struct Sorted {
     /// The record is gone, has no time of death, or has a later entry.
@@ -25,6 +25,8 @@ struct Sorted {
     /// 11 and 12 of `src/quorum/cas/mod.rs`). No voter is asked, so the late records that this makes don't keep it from going on.
     unsettled: Vec<Vec<u8>>,
     candidates: Vec<Candidate>,
+    /// How many records must still answer repeats.
+    early: usize,
 }
 
 fn sort(
@@ -70,6 +72,8 @@ fn sort(
                 ballot: version.map(|version| version.ballot.number),
                 bytes: record.payload_bytes(),
             });
+        } else {
+            sorted.early += 1;
         }
     }
     sorted
@@ -81,6 +85,8 @@ pub(super) struct Worked {
     pub done: usize,
     /// How many of them by a new version, which a later pass finds.
     pub settled: usize,
+    /// How many of the others are not due yet, because their records answer repeats.
+    pub early: usize,
     pub outcome: Outcome,
 }
 
@@ -96,7 +102,7 @@ pub(super) async fn work_off(
     let read = parts
         .committer
         .read_in_background(move |committer, storage| sort(committer, storage, &known, tree, &entries));
-    let Sorted { stale, unsettled, candidates } = read.await;
+    let Sorted { stale, unsettled, candidates, early } = read.await;
     let unlist = async {
         let count = stale.len();
         let is_done =
@@ -104,12 +110,12 @@ pub(super) async fn work_off(
         if is_done { count } else { 0 }
     };
     if !leads {
-        return Worked { done: unlist.await, settled: 0, outcome: Outcome::Purged(0) };
+        return Worked { done: unlist.await, settled: 0, early, outcome: Outcome::Purged(0) };
     }
     let settling = settle(parts, map, unsettled.iter().map(Vec::as_slice).collect());
     let reap = Leader { parts, fence, map: map.clone(), tree, candidates }.run();
     let (unlisted, settled, outcome) = tokio::join!(unlist, settling, reap);
     let purged = if let Outcome::Purged(purged) = outcome { purged } else { 0 };
     parts.consensus.acceptor.metrics.repair.tombstones_purged.inc_by(purged as u64);
-    Worked { done: unlisted + settled + purged, settled, outcome }
+    Worked { done: unlisted + settled + purged, settled, early, outcome }
 }

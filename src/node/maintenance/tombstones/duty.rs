@@ -16,6 +16,14 @@ pub(super) struct Duty {
     /// The time up to which that can be done. `None` if the tree must wait.
     pub until: Option<WallMs>,
     pub waits_for: BTreeSet<NodeId>,
+    pub is_ledger: bool,
+}
+
+impl Duty {
+    /// Whether the entries after `until` are this node's backlog. Those of the ledger only wait for the end of repeats.
+    pub fn is_behind(&self) -> bool {
+        self.leads && !(self.is_ledger && self.waits_for.is_empty())
+    }
 }
 
 impl ReaperParts {
@@ -44,7 +52,7 @@ impl ReaperParts {
         } else {
             None
         };
-        Duty { leads, until, waits_for }
+        Duty { leads, until, waits_for, is_ledger }
     }
 
     fn can_vote(&self, node: NodeId) -> bool {

@@ -180,7 +180,7 @@ impl Reaper {
     /// Works off the next page.
     async fn stride(&mut self, horizon: WallMs) -> Result<Stride, StorageError> {
         let (page, duties) = self.read(horizon).await?;
-        for (tree, skipped) in page.skipped.iter().filter(|(tree, _)| duties[*tree].leads) {
+        for (tree, skipped) in page.skipped.iter().filter(|(tree, _)| duties[*tree].is_behind()) {
             self.pass.leave(*tree, skipped.entries, &skipped.oldest, &duties[tree].waits_for);
         }
         let skipped = page.skipped_entries();
@@ -203,7 +203,7 @@ impl Reaper {
         let mut running = Vec::new();
         for (tree, entries) in batches {
             // A voter may have failed, or the owners may have changed, since the page was read.
-            let Duty { leads, until, waits_for } = parts.duty(&map, *tree, &self.pass.stalled);
+            let Duty { leads, until, waits_for, .. } = parts.duty(&map, *tree, &self.pass.stalled);
             let batch = Batch { tree: *tree, leads, entries };
             let failed = self.pass.held_up.get(tree);
             if until.is_some() && failed.is_none() {

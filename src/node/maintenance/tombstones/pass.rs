@@ -44,7 +44,7 @@ impl Pass {
     }
 
     /// Notes what came of a batch. Returns how many of its entries remain.
-    pub fn note(&mut self, batch: &Batch<'_>, Worked { done, settled, outcome }: Worked) -> usize {
+    pub fn note(&mut self, batch: &Batch<'_>, Worked { done, settled, early, outcome }: Worked) -> usize {
         let left = batch.entries.len().saturating_sub(done);
         let (is_held_up, waits_for) = match outcome {
             Outcome::WaitsFor(node) => (true, BTreeSet::from([node])),
@@ -58,7 +58,7 @@ impl Pass {
             }
         };
         if batch.leads {
-            self.leave(batch.tree, left, &batch.entries[0], &waits_for);
+            self.leave(batch.tree, left.saturating_sub(early), &batch.entries[0], &waits_for);
         }
         if is_held_up {
             self.held_up.insert(batch.tree, waits_for);
