@@ -183,8 +183,8 @@ impl Proofs {
         });
     }
 
-    /// Notes that these keyspaces were empty here and on `peer` at the time `at`. Those without a tree that the two nodes share are left
-    /// out, by the map of the last [`Proofs::by_partition`].
+    /// Notes that these keyspaces were empty here and on `peer` at the time `at`. It ignores a keyspace of which the two nodes share no
+    /// tree. Call [`Proofs::by_partition`] first, because its map says which trees they share.
     pub fn prove_empty(&self, peer: NodeId, keyspaces: &BTreeSet<KeyspaceId>, at: WallMs) {
         let mut state = self.state.lock();
         let mut emptied = BTreeSet::new();

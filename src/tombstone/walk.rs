@@ -2,8 +2,8 @@
 //!
 //! The job follows the entries as they come due, so it does not cross the engine's deletes of earlier ones. Now and then it begins a new
 //! *pass* from the start, for the entries that it had to leave, or that were written behind it. The more it has read in vain, the
-//! later that is. So entries that wait for a node cost less than a hundredth of a CPU core, however many there are. A job that
-//! finds out that their wait is over can have the pass earlier.
+//! later that is. So the CPU time for entries that wait for a node does not grow with their number. A job that
+//! finds out that their wait is over can begin the pass earlier.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub struct Walk {
     /// The time between two passes, if this one ended now.
     pause: Duration,
     least_pause: Duration,
-    /// The earliest and the usual time of the next pass. `None` until this one has come to the entries that are not due yet.
+    /// Two times for the next pass: after the shortest pause, and after the whole one. `None` while this pass still finds due entries.
     next_pass: Option<(Mono, Mono)>,
     /// When the job last had a page with work, or nothing more to read.
     measured: Mono,
@@ -74,7 +74,7 @@ impl Walk {
         is_due
     }
 
-    /// Whether the next pass would be due if nothing had been read in vain.
+    /// Whether the shortest pause is over, so that [`Walk::hurry`] would let the next pass begin at once.
     pub fn is_put_off(&self, now: Mono) -> bool {
         self.next_pass.is_some_and(|(earliest, _)| earliest <= now)
     }

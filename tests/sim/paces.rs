@@ -19,7 +19,7 @@ use crate::upkeep::{Purge, Upkeep};
 
 const WEATHER: Weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 100 };
 
-/// One node with a slow disk, which starts with this batch on it.
+/// Makes one node with a slow disk, writes `batch` to its storage while it is down, and starts it again.
 fn restarted_with(batch: impl FnOnce(&dyn Storage) -> Batch) -> Cluster {
     let mut setup = Setup { sync_ms: 500, ..Setup::plain(1, &[0], WEATHER) };
     setup.spaces.truncate(1);
@@ -93,8 +93,8 @@ fn many_request_ids_are_forgotten_in_growing_steps() {
     assert!(!is_behind(&cluster, Work::RequestIds));
 }
 
-/// A node that is back refuses the first requests, because its probation is not over. So many records are then read in vain that the
-/// next pass would be over ten seconds later.
+/// After its restart, a node agrees to no purge until its first probation is over. Meanwhile the others read thousands of records that
+/// they can't purge, which lengthens their pause. They must go on nevertheless as soon as the node agrees.
 #[test]
 fn a_backlog_is_purged_as_soon_as_a_node_that_is_back_can_agree() {
     apart!();

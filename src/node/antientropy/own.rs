@@ -42,7 +42,7 @@ impl OwnTrees {
         if self.refill.is_held_back(tree) { None } else { forest.root(tree) }
     }
 
-    /// The keyspaces in which [`OwnTrees::root`] would say of each tree that it is empty, and no tree is damaged.
+    /// The keyspaces of which this node surely has no record. One with a tree that is damaged, rebuilt or refilled is not among them.
     pub fn empty_keyspaces(&self, map: &ClusterMap) -> BTreeSet<KeyspaceId> {
         if self.refill.is_filling() {
             return BTreeSet::new();

@@ -37,7 +37,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// How often new proofs are stored.
 const PROOFS_STORED_EVERY: Duration = Duration::from_secs(5);
 
-/// How long a peer may take to name its empty keyspaces. After that, all trees are compared.
+/// How long to wait for the list of a peer's empty keyspaces. Without that list, the pass skips no keyspace.
 const EMPTY_ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// Anti-entropy of a node.
@@ -133,7 +133,7 @@ impl Repairs {
     /// Finds and proves the keyspaces that are empty here and on a peer.
     async fn prove_empty(&self, map: &Arc<ClusterMap>, peer: NodeId) -> BTreeSet<KeyspaceId> {
         let ExchangeParts { trees, links, mode, .. } = &self.parts;
-        // The proofs must know which trees the map has.
+        // This call is for its side effect: `Proofs` learns which trees this node shares by this map.
         self.proofs(map);
         let began = trees.clock.wall();
         let (trees, map) = (trees.clone(), map.clone());

@@ -25,7 +25,7 @@ struct Sorted {
     /// 11 and 12 of `src/quorum/cas/mod.rs`). No voter is asked, so the late records that this makes don't keep it from going on.
     unsettled: Vec<Vec<u8>>,
     candidates: Vec<Candidate>,
-    /// How many records must still answer repeats.
+    /// How many records must stay for now, in case a client repeats its request.
     early: usize,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Worked {
     pub done: usize,
     /// How many of them by a new version, which a later pass finds.
     pub settled: usize,
-    /// How many of the others are not due yet, because their records answer repeats.
+    /// How many entries were left because their records must stay for ten minutes, in case a client repeats its request.
     pub early: usize,
     pub outcome: Outcome,
 }

@@ -20,7 +20,8 @@ pub(super) struct Duty {
 }
 
 impl Duty {
-    /// Whether the entries after `until` are this node's backlog. Those of the ledger only wait for the end of repeats.
+    /// Whether skipped entries of the tree count as this node's backlog. Those of the ledger are kept for ten minutes on purpose, so they
+    /// count only while a node holds them up.
     pub fn is_behind(&self) -> bool {
         self.leads && !(self.is_ledger && self.waits_for.is_empty())
     }

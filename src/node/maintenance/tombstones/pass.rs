@@ -17,7 +17,7 @@ pub(super) struct Pass {
     pub held_up: BTreeMap<TreeId, BTreeSet<NodeId>>,
     /// The voters that have let a request time out. All of their trees wait, or each would cost that time.
     pub stalled: BTreeSet<NodeId>,
-    /// When the voters that have failed are asked again, if the pass lasts that long.
+    /// The time at which this pass forgets the failures of voters, and asks them again.
     pub retry_at: Option<Mono>,
     /// For the trees that others lead, how many records were still there.
     unpurged: BTreeMap<TreeId, usize>,
