@@ -132,9 +132,14 @@ impl Reader {
     }
 
     /// Checks the configuration of a node. An example may have only some of its keys. The others are those of the page's
-    /// earlier examples.
+    /// earlier examples, or else those of the whole file that docs/running.md shows.
     fn check_config(&mut self, code: &str) -> Result<(), String> {
         let shown: toml::Table = code.parse().map_err(|error| format!("{error}"))?;
+        if self.config.is_empty() && !shown.contains_key("node") {
+            let running = examples(&text_of("docs/running.md"))?;
+            let whole = running.iter().find(|example| example.language == Language::Toml);
+            self.config = whole.and_then(|example| example.code.parse().ok()).expect("a node's file");
+        }
         for (section, keys) in shown {
             match (self.config.get_mut(&section), keys) {
                 (Some(toml::Value::Table(known)), toml::Value::Table(keys)) => known.extend(keys),
@@ -259,9 +264,15 @@ fn a_broken_example_is_noticed() {
     assert_eq!(run("false | true\necho a", Some("a")).map_err(|why| why.contains("failed")), Err(true));
     assert_eq!(run("echo a", Some("b")).map_err(|why| why.contains("another output")), Err(true));
     assert_eq!(run("echo a", Some("a")), Ok(()));
+    let mut check = |code: &str| {
+        reader.config.clear();
+        reader.check_config(code)
+    };
+    assert!(check("[node]\nname = \"a\"").is_err_and(|why| why.contains("node.id")));
     assert!(
-        reader.check_config("[listen]\nclient = \"10.0.0.1:7400\"").is_err_and(|why| why.contains("node.id"))
+        check("[repair]\ntombstone_grace_ms = \"75m\"").is_err_and(|why| why.contains("hints.window_ms"))
     );
+    assert_eq!(check("[hints]\nwindow_ms = \"1h\""), Ok(()));
 }
 
 #[test]
