@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::types::time::Mono;
 
-/// The next pass is put off by this much for each entry that was skipped. To read one takes under a microsecond.
-const FOR_SKIPPED: Duration = Duration::from_micros(100);
+/// The next pass is put off by this much for each entry that was skipped. To read one takes about a microsecond.
+const FOR_SKIPPED: Duration = Duration::from_micros(400);
 /// The same for each entry whose record was read too.
 const FOR_READ: Duration = Duration::from_millis(2);
 
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_next_pass_is_the_later_the_more_was_read_in_vain() {
-        for (skipped, read_in_vain, seconds) in [(0, 0, 10), (1_000_000, 0, 110), (0, 1_000, 12)] {
+        for (skipped, read_in_vain, seconds) in [(0, 0, 10), (1_000_000, 0, 410), (0, 1_000, 12)] {
             let mut walk = Walk::new(at(0), Duration::from_secs(10));
             walk.advance(at(0), Stride { next: vec![1], skipped, read_in_vain, ..Stride::default() });
             // What comes due afterwards must not put the pass off for ever.

@@ -9,8 +9,8 @@
 //! A node that does not lead a tree looks at its entries only in a later pass, when the leader should have been there. Only the entries
 //! of renewals and of overwritten records are left then.
 //!
-//! Many entries that must wait put the next pass off for minutes. Meanwhile the job tries a single one now and then, and so finds out
-//! when a voter is back or its probation is over.
+//! Entries that must wait put the next pass off, by seven minutes for each million that were read. Meanwhile the job tries a single one
+//! now and then, and so finds out when a voter is back or its probation is over.
 
 mod batch;
 mod duty;
