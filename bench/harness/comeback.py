@@ -33,11 +33,11 @@ def come_back(cluster: Cluster, node: int, absence: int) -> None:
     try:
         time.sleep(2)
         cluster.kill(node)
+        had = records(cluster, 2)
         time.sleep(absence)
         began = time.monotonic()
         written = records(cluster, 2)
         cluster.start_all(only=(node,))
-        missed = lacks(cluster, node)
         while lacks(cluster, node) > blur:
             if load.poll() is not None:
                 sys.exit(f"bench: the load has ended, and n{node} still lacks {lacks(cluster, node):.0f} records")
@@ -47,7 +47,7 @@ def come_back(cluster: Cluster, node: int, absence: int) -> None:
     finally:
         load.kill()
     time.sleep(2 * COUNTED_EVERY_SECONDS)
-    print(f"=> n{node} has missed {missed:.0f} puts, and has caught up after {seconds:.1f} s")
+    print(f"=> n{node} has missed {written - had:.0f} puts, and has caught up after {seconds:.1f} s")
     print(f"=> that is {seconds / absence:.2f} of its absence, with {reached:.0f} of {rate} puts a second meanwhile")
     print(f"=> a second after the end of the load, it lacks {lacks(cluster, node):.0f} records")
 
