@@ -19,6 +19,8 @@
 //! Records that were written during the exchange, or just before it, are probably on their way already. Both
 //! sides leave them out ([`Settling`]).
 //!
+//! A machine can also repair only a *section* of a tree ([`sections`]). Several of them then run at once.
+//!
 //! Invariants: one peer request is open at a time, and it has at most [`NODES`] nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,8 @@ use crate::version::hlc::Stamp;
 
 /// The most tree nodes that one replica asks the other about in one message (a *request*).
 pub const NODES: usize = 64;
+/// Into how many sections a tree is divided if much of it differs.
+const SECTIONS: usize = 4;
 /// If a tree node probably has more records than this, its children are compared first, and its records are
 /// not listed yet. In a message, a list takes 4 bytes for each record, and the children of a tree node take
 /// up to 64 bytes.
@@ -152,6 +156,8 @@ pub struct Exchange {
     /// The depth in the tree, in bits of the path, from which on the records of a tree node are listed. For a
     /// node above that depth, its children are compared.
     list_bits: u8,
+    /// The tree nodes with which it begins. They differ on the two replicas.
+    section: Vec<TreeNode>,
     compare: Vec<TreeNode>,
     list: Vec<TreeNode>,
     /// The tree nodes of the request that the other replica has not answered yet.
@@ -166,7 +172,12 @@ pub struct Exchange {
 impl Exchange {
     /// The state of an exchange that has not begun.
     pub fn new() -> Exchange {
-        Exchange::default()
+        Exchange::of(vec![TreeNode::ROOT])
+    }
+
+    /// The same for a section of the tree.
+    pub fn of(section: Vec<TreeNode>) -> Exchange {
+        Exchange { section, ..Exchange::default() }
     }
 
     fn sort_in(&mut self, nodes: impl IntoIterator<Item = TreeNode>) {
@@ -224,7 +235,8 @@ impl Machine for Exchange {
             Event::Start(items) => {
                 let enough = |bits: &u8| items >> *bits <= LIST_ITEMS;
                 self.list_bits = [0, 4, 8].into_iter().find(enough).unwrap_or(LEAF_BITS);
-                self.sort_in([TreeNode::ROOT]);
+                let section = std::mem::take(&mut self.section);
+                self.sort_in(section.into_iter().rev());
             }
             Event::Differ(children) => self.sort_in(children.into_iter().rev()),
             Event::TooMany => {
@@ -265,6 +277,20 @@ impl Machine for Exchange {
             "a tree node is compared again and again instead of being listed"
         );
     }
+}
+
+/// Whether the children of the root of a tree with so many records are compared. Otherwise the root is listed.
+pub fn compares_root(items: u64) -> bool {
+    items > LIST_ITEMS
+}
+
+/// Divides the children of the root that differ. If all do, a replica has missed many writes. One machine would then spend most of its
+/// time waiting for answers and for the disk. Otherwise one section needs the fewest messages.
+pub fn sections(differ: Vec<TreeNode>) -> Vec<Vec<TreeNode>> {
+    if differ.len() < TreeNode::ROOT.fan_out() {
+        return vec![differ];
+    }
+    differ.chunks(differ.len() / SECTIONS).map(<[_]>::to_vec).collect()
 }
 
 /// The short sums of the children of a node, on this replica; `None` while a region of the tree is being

@@ -89,6 +89,17 @@ fn what_it_costs_to_find_one_in_a_hundred() {
     }
 }
 
+#[test]
+fn a_tree_is_divided_only_if_all_children_of_its_root_differ() {
+    let all: Vec<_> = TreeNode::ROOT.children().collect();
+    assert_eq!(sections(all[1..].to_vec()), [&all[1..]]);
+    let divided = sections(all.clone());
+    assert_eq!((divided.len(), divided.concat()), (4, all.clone()));
+    let mut effects = Vec::new();
+    Exchange::of(divided[1].clone()).checked_step(Mono(0), Event::Start(3_000), &mut effects);
+    assert_eq!(effects, [Effect::Compare(all[4..8].to_vec())]);
+}
+
 /// Three thousand sort keys of one partition key are in one leaf. The exchange finds the one that differs
 /// without listing them all.
 #[test]

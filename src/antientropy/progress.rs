@@ -37,6 +37,15 @@ pub struct LeftOut {
 }
 
 impl LeftOut {
+    /// What two sections of a tree have left out together.
+    pub fn and(self, other: LeftOut) -> LeftOut {
+        LeftOut {
+            awaited: self.awaited + other.awaited,
+            later: self.later + other.later,
+            is_partial: self.is_partial || other.is_partial,
+        }
+    }
+
     /// Whether the repair has nothing left to wait for.
     pub fn is_whole(&self) -> bool {
         self.awaited == 0 && !self.is_partial

@@ -155,3 +155,41 @@ fn a_node_that_was_away_catches_up_at_once_and_in_pages() {
         assert!(syncs < 100, "host {away} needs {syncs} syncs for {} records", keys.len());
     }
 }
+
+/// One list after the other would take six round trips from the first record to the last.
+#[test]
+fn the_sections_of_a_tree_that_differs_everywhere_are_repaired_at_once() {
+    apart!();
+    const KEYS: u64 = 800;
+    const ROUND_TRIP_MS: u64 = 40;
+    for (away, source) in [(0, 1), (1, 0)] {
+        let weather = Weather { latency_min: 20, latency_max: 20, random_order: false, tick_ms: 2 };
+        let upkeep = Upkeep { interval_ms: 60_000, read_repair: false, window_ms: Some(0), ..Upkeep::USUAL };
+        let plain = Setup::plain(2, &[0, 0], weather);
+        let mut cluster = Cluster::new(Setup { spaces: plain.spaces[..1].to_vec(), upkeep, ..plain });
+        cluster.until_ready(10_000);
+        cluster.run_for(1_000);
+        cluster.crash(away, 1, false);
+        let space = cluster.setup.spaces[0].name.clone();
+        let map = cluster.first_map.clone();
+        let keys = (0..).map(|number| format!("k{number}"));
+        let of_one_tree = keys.filter(|key| map.partitions.of(Position::of(&space, key.as_bytes())).0 == 0);
+        for key in of_one_tree.take(KEYS as usize) {
+            plant(&cluster, source, &Key::new(key, "").expect("valid"));
+        }
+        cluster.run_for(1_000);
+        cluster.bounce(away);
+        let until = cluster.now_ms() + 5_000;
+        let [first, last] = [1, KEYS].map(|count| {
+            let received = |cluster: &Cluster| {
+                cluster.hosts[away].service().map(|node| node.coordinator.metrics.repair.received.get())
+            };
+            while received(&cluster) < Some(count) {
+                assert!(cluster.now_ms() < until, "host {away} has not caught up");
+                cluster.step();
+            }
+            cluster.now_ms()
+        });
+        assert!(last - first < 3 * ROUND_TRIP_MS, "host {away} needs {} ms", last - first);
+    }
+}

@@ -6,10 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use super::own::OwnTrees;
-use crate::antientropy::exchange::{COMPARE_FOR, Effect, Event, Exchange, Settling, own_lists, resolve};
+use crate::antientropy::exchange::{
+    COMPARE_FOR, Effect, Event, Exchange, Settling, compares_root, own_lists, resolve, sections,
+};
 use crate::antientropy::forest::Listed;
 use crate::antientropy::pace;
 use crate::antientropy::progress::{LeftOut, Progress, Purpose};
@@ -32,6 +35,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
 use crate::types::backlog::Backlog;
 use crate::types::ids::{NodeId, TreeId};
+use crate::types::limits::REPAIR_RATE_DEFAULT;
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
@@ -122,6 +126,8 @@ pub struct Talk<'a> {
     /// The request of a partition copy, if this node copies the tree. What the peer sends is stored only if the copy still
     /// waits for its answer.
     pub ticket: Option<Ticket>,
+    /// How many sections of the tree are being exchanged at once.
+    pub sections: usize,
 }
 
 impl Talk<'_> {
@@ -159,7 +165,7 @@ impl Talk<'_> {
     /// Makes a tree equal on both nodes, except for new writes and for the records that the result counts.
     /// `items` is the number of records in the larger tree.
     pub async fn exchange(&self, tree: SharedTree, items: u64) -> Result<LeftOut, Broken> {
-        let exchanged = self.run(tree.tree, tree.conflicts, items).await;
+        let exchanged = self.run_sections(tree.tree, tree.conflicts, items).await;
         self.parts.trees.leave(self.parts.trees.me);
         exchanged
     }
@@ -180,8 +186,29 @@ impl Talk<'_> {
         Settling::at(self.parts.trees.clock.wall(), self.parts.max_skew_ms(), awaited)
     }
 
-    async fn run(&self, tree: TreeId, conflicts: Conflicts, items: u64) -> Result<LeftOut, Broken> {
-        let mut machine = Exchange::new();
+    fn has_leaf_ranges(&self) -> bool {
+        self.parts.trees.committer.with_copies(|copies| copies.map().level.brings().leaf_ranges)
+    }
+
+    async fn run_sections(&self, tree: TreeId, conflicts: Conflicts, items: u64) -> Result<LeftOut, Broken> {
+        // Each section would use an operator's rate to the full. And without ranges, only two large leaves are kept in memory.
+        if !(compares_root(items) && self.parts.rate == REPAIR_RATE_DEFAULT && self.has_leaf_ranges()) {
+            return self.run(Exchange::new(), tree, conflicts, items).await;
+        }
+        let sections = sections(self.compare(tree, vec![TreeNode::ROOT]).await?);
+        let talk = Talk { sections: sections.len(), ..*self };
+        let runs =
+            sections.into_iter().map(|section| talk.run(Exchange::of(section), tree, conflicts, items));
+        join_all(runs).await.into_iter().try_fold(LeftOut::default(), |all, left| Ok(all.and(left?)))
+    }
+
+    async fn run(
+        &self,
+        mut machine: Exchange,
+        tree: TreeId,
+        conflicts: Conflicts,
+        items: u64,
+    ) -> Result<LeftOut, Broken> {
         let mut effects = Vec::new();
         let mut left = LeftOut::default();
         let mut failure = None;
@@ -227,9 +254,7 @@ impl Talk<'_> {
         left: &mut LeftOut,
     ) -> Result<Event, Broken> {
         self.enter(tree)?;
-        let has_ranges =
-            self.parts.trees.committer.with_copies(|copies| copies.map().level.brings().leaf_ranges);
-        let divisible = nodes.first().copied().filter(|first| has_ranges && first.is_leaf());
+        let divisible = nodes.first().copied().filter(|first| first.is_leaf() && self.has_leaf_ranges());
         let lists = self.own_lists(tree, nodes).await?;
         let mut answer = Vec::new();
         if !lists.is_empty() {

@@ -3,7 +3,7 @@
 //! A page has the records of many leaves. They are handed to the writer together, here or on the peer, so they share a sync. But each
 //! is a job of its own, and passes the same checks as any other copy of a record.
 //!
-//! Invariant: one page is on its way at a time, and it is bounded in records and in bytes.
+//! Invariant: each section of a tree has one page on its way at a time, and that is bounded in records and in bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -211,8 +211,9 @@ impl Talk<'_> {
 
     /// The own records of the first keys, and the number of these keys. A damaged record is left out, and is healed by another job.
     async fn own_page(&self, storage_keys: &[Vec<u8>]) -> (Vec<OwnRecord>, usize) {
-        let storage_keys =
-            storage_keys[..pace::page_records(self.parts.rate).min(storage_keys.len())].to_vec();
+        // Many nodes may send to the same peer at once, and its queue of writes must have room for all their pages.
+        let most = pace::page_records(self.parts.rate).div_ceil(self.sections);
+        let storage_keys = storage_keys[..most.min(storage_keys.len())].to_vec();
         let page = self.parts.trees.committer.read_in_background(move |_, storage| {
             let mut page = Vec::new();
             let mut read = 0;

@@ -63,7 +63,8 @@ async fn f04_a_record_that_waited_for_too_long_is_not_sent() {
     let (peer, purpose, salt) = (PEER, Purpose::Schedule, Salt::WIDE);
     let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
     let owners = samples::map(2).owners_of(tree);
-    let talk = Talk { parts: &parts, peer, progress: &progress, purpose, salt, owners, ticket: None };
+    let talk =
+        Talk { parts: &parts, peer, progress: &progress, purpose, salt, owners, ticket: None, sections: 1 };
     for (room_after, sent) in [(AGE / 2, 1), (AGE * 2, 0)] {
         let link = full_link();
         let same_link = link.clone();

@@ -159,7 +159,16 @@ impl Repairs {
         let sent = &self.parts.metrics.repair.bytes;
         let is_refill = purpose == Purpose::Refill;
         let salt = if is_refill { Salt::WIDE } else { Salt::drawn(self.env.random()) };
-        let talk = Talk { parts: &self.parts, peer, progress, purpose, salt, owners: None, ticket: None };
+        let talk = Talk {
+            parts: &self.parts,
+            peer,
+            progress,
+            purpose,
+            salt,
+            owners: None,
+            ticket: None,
+            sections: 1,
+        };
         let mut undone = Vec::new();
         let mut groups = all.chunks(EXCHANGE_ROOTS);
         let mut compared = 0;

@@ -218,6 +218,7 @@ impl CopierParts {
             salt: Salt::WIDE,
             owners: Some(owners),
             ticket: Some(ticket),
+            sections: 1,
         };
         let shared = SharedTree { tree, conflicts: keyspace.conflicts, is_counted: true };
         let left =
@@ -267,6 +268,7 @@ impl CopierParts {
                 salt: Salt::WIDE,
                 owners: Some(replicas.version),
                 ticket: None,
+                sections: 1,
             };
             let shared = SharedTree { tree, conflicts: keyspace.conflicts, is_counted: true };
             match talk.exchange(shared, self.items(tree).await).await {
