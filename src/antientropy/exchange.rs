@@ -19,7 +19,7 @@
 //! Records that were written during the exchange, or just before it, are probably on their way already. Both
 //! sides leave them out ([`Settling`]).
 //!
-//! A machine can also repair only a *section* of a tree ([`sections`]). Several of them then run at once.
+//! A machine can also repair only a *section* of a tree ([`sections`]). Several of them then run at once, and the rules hold for each.
 //!
 //! Invariants: one peer request is open at a time, and it has at most [`NODES`] nodes.
 
@@ -151,7 +151,7 @@ pub enum Effect {
 }
 
 /// The state machine of one exchange.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Exchange {
     /// The depth in the tree, in bits of the path, from which on the records of a tree node are listed. For a
     /// node above that depth, its children are compared.
@@ -169,6 +169,12 @@ pub struct Exchange {
     over: bool,
 }
 
+impl Default for Exchange {
+    fn default() -> Exchange {
+        Exchange::new()
+    }
+}
+
 impl Exchange {
     /// The state of an exchange that has not begun.
     pub fn new() -> Exchange {
@@ -177,7 +183,17 @@ impl Exchange {
 
     /// The same for a section of the tree.
     pub fn of(section: Vec<TreeNode>) -> Exchange {
-        Exchange { section, ..Exchange::default() }
+        Exchange {
+            list_bits: 0,
+            section,
+            compare: Vec::new(),
+            list: Vec::new(),
+            asked: Vec::new(),
+            received: 0,
+            sent: 0,
+            missed: false,
+            over: false,
+        }
     }
 
     fn sort_in(&mut self, nodes: impl IntoIterator<Item = TreeNode>) {

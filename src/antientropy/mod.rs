@@ -10,7 +10,7 @@
 //! 3. If the roots differ, the state machine in `exchange` compares the nodes below them, down to where few
 //!    records are left. It lists those, fetches the records that are newer on the other replica, and sends
 //!    the records that are newer here. They travel in pages, at the speed that `pace` allows. If much differs, several sections of the
-//!    tree are repaired at once.
+//!    tree can be repaired at once.
 //! 4. `records` reads the records of a node of a tree from storage, and `ranges` divides a large leaf.
 //! 5. `proofs` remembers when two trees were last equal, and `engaged` which trees are being exchanged now.
 //!

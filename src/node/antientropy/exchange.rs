@@ -156,7 +156,8 @@ impl Talk<'_> {
         if matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_)) {
             metrics.workers.backlog(Work::AntiEntropy, Backlog::of(behind.unwrap_or_default()));
         }
-        let rest = pace::rest(*rate, bytes, behind.is_some(), admission.is_busy());
+        let of_all_sections = bytes.saturating_mul(self.sections as u64);
+        let rest = pace::rest(*rate, of_all_sections, behind.is_some(), admission.is_busy());
         if !rest.is_zero() {
             tokio::time::sleep(rest).await;
         }
@@ -190,16 +191,27 @@ impl Talk<'_> {
         self.parts.trees.committer.with_copies(|copies| copies.map().level.brings().leaf_ranges)
     }
 
+    /// Whether several sections of a tree may be exchanged at once.
+    fn may_divide(&self) -> bool {
+        // Copies run several at a time already. An operator's rate would be used up by one section. And without ranges, the sections
+        // would push each other's large leaves out of memory.
+        matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_))
+            && self.parts.rate == REPAIR_RATE_DEFAULT
+            && self.has_leaf_ranges()
+    }
+
     async fn run_sections(&self, tree: TreeId, conflicts: Conflicts, items: u64) -> Result<LeftOut, Broken> {
-        // Each section would use an operator's rate to the full. And without ranges, only two large leaves are kept in memory.
-        if !(compares_root(items) && self.parts.rate == REPAIR_RATE_DEFAULT && self.has_leaf_ranges()) {
+        if !(compares_root(items) && self.may_divide()) {
             return self.run(Exchange::new(), tree, conflicts, items).await;
         }
         let sections = sections(self.compare(tree, vec![TreeNode::ROOT]).await?);
         let talk = Talk { sections: sections.len(), ..*self };
         let runs =
             sections.into_iter().map(|section| talk.run(Exchange::of(section), tree, conflicts, items));
-        join_all(runs).await.into_iter().try_fold(LeftOut::default(), |all, left| Ok(all.and(left?)))
+        let mut results = join_all(runs).await;
+        // This is no failure, so it must not hide one.
+        results.sort_by_key(|result| *result == Err(Broken::Taken));
+        results.into_iter().try_fold(LeftOut::default(), |all, left| Ok(all.and(left?)))
     }
 
     async fn run(
