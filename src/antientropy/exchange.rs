@@ -19,7 +19,8 @@
 //! Records that were written during the exchange, or just before it, are probably on their way already. Both
 //! sides leave them out ([`Settling`]).
 //!
-//! A machine can also repair only a *section* of a tree ([`sections`]). Several of them then run at once, and the rules hold for each.
+//! A *section* is a group of children of the root ([`sections`]). If much of a tree differs, each section gets a state machine of its own.
+//! These machines run at the same time, and the rules and invariants hold for each of them.
 //!
 //! Invariants: one peer request is open at a time, and it has at most [`NODES`] nodes.
 
@@ -156,7 +157,7 @@ pub struct Exchange {
     /// The depth in the tree, in bits of the path, from which on the records of a tree node are listed. For a
     /// node above that depth, its children are compared.
     list_bits: u8,
-    /// The tree nodes with which it begins. They differ on the two replicas.
+    /// The tree nodes at which the exchange begins: the root, or some children of the root that differ on the two replicas.
     section: Vec<TreeNode>,
     compare: Vec<TreeNode>,
     list: Vec<TreeNode>,
@@ -181,7 +182,7 @@ impl Exchange {
         Exchange::of(vec![TreeNode::ROOT])
     }
 
-    /// The same for a section of the tree.
+    /// The state of an exchange that will repair only the records below these tree nodes.
     pub fn of(section: Vec<TreeNode>) -> Exchange {
         Exchange {
             list_bits: 0,
@@ -300,8 +301,8 @@ pub fn compares_root(items: u64) -> bool {
     items > LIST_ITEMS
 }
 
-/// Divides the children of the root that differ. If all do, a replica has missed many writes. One machine would then spend most of its
-/// time waiting for answers and for the disk. Otherwise one section needs the fewest messages.
+/// Divides the differing children of the root into sections, which are repaired at the same time. If all children differ, a replica has
+/// missed many writes, and several sections repair them faster. Otherwise there is only one section, which needs fewer messages.
 pub fn sections(differ: Vec<TreeNode>) -> Vec<Vec<TreeNode>> {
     if differ.len() < TreeNode::ROOT.fan_out() {
         return vec![differ];

@@ -37,7 +37,7 @@ pub struct LeftOut {
 }
 
 impl LeftOut {
-    /// What two sections of a tree have left out together.
+    /// Adds up what two exchanges of different parts of one tree have not repaired.
     pub fn and(self, other: LeftOut) -> LeftOut {
         LeftOut {
             awaited: self.awaited + other.awaited,

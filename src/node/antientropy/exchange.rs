@@ -193,8 +193,8 @@ impl Talk<'_> {
 
     /// Whether several sections of a tree may be exchanged at once.
     fn may_divide(&self) -> bool {
-        // Copies run several at a time already. An operator's rate would be used up by one section. And without ranges, the sections
-        // would push each other's large leaves out of memory.
+        // A node that copies partitions already works on several trees at once. A configured `repair.rate_bytes` asks for a slow repair.
+        // Below format level 14, large leaves are compared from a cache, which has room for only two of them.
         matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_))
             && self.parts.rate == REPAIR_RATE_DEFAULT
             && self.has_leaf_ranges()
@@ -209,7 +209,7 @@ impl Talk<'_> {
         let runs =
             sections.into_iter().map(|section| talk.run(Exchange::of(section), tree, conflicts, items));
         let mut results = join_all(runs).await;
-        // This is no failure, so it must not hide one.
+        // The first error is returned. `Taken` only says that another node repairs the tree, so it goes behind the real failures.
         results.sort_by_key(|result| *result == Err(Broken::Taken));
         results.into_iter().try_fold(LeftOut::default(), |all, left| Ok(all.and(left?)))
     }
