@@ -7,11 +7,12 @@
 //! Invariant: when [`Rows::update`] has returned, the cache has no older value of these keys, and will not get one.
 
 use std::hash::BuildHasher as _;
+use std::ops::RangeInclusive;
 
 use foldhash::quality::RandomState;
 use parking_lot::RwLock;
-use quick_cache::Weighter;
-use quick_cache::sync::Cache;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::storage::StorageError;
 use crate::storage::engine::Entry;
@@ -23,6 +24,11 @@ const ROW_BYTES_MAX: usize = 4 << 10;
 pub(in crate::storage) const ROW_CACHE_PART: u64 = 3;
 /// About how many bytes the cache needs for an entry, besides its key and value.
 const OVERHEAD_BYTES: u64 = 160;
+/// The cache has a shard for about this many bytes. A thread of low priority may hold the lock of one while its hash table doubles, and
+/// with a few large shards that stopped requests for a tenth of a second.
+const SHARD_BYTES: u64 = 2 << 20;
+/// Each update asks all shards for their size.
+const SHARDS: RangeInclusive<u64> = 8..=1_024;
 
 /// Weighs an entry by the memory that it takes.
 #[derive(Clone)]
@@ -47,8 +53,12 @@ impl Rows {
     /// Makes a cache that takes about `bytes` bytes of memory.
     pub fn new(bytes: u64) -> Rows {
         let entries = usize::try_from(bytes / (2 * OVERHEAD_BYTES)).unwrap_or(usize::MAX);
+        let shards = (bytes / SHARD_BYTES).clamp(*SHARDS.start(), *SHARDS.end()) as usize;
+        let mut options = OptionsBuilder::new();
+        options.estimated_items_capacity(entries).weight_capacity(bytes).shards(shards);
+        let options = options.build().expect("both capacities are set");
         Rows {
-            cache: Cache::with_weighter(entries, bytes, ByBytes),
+            cache: Cache::with_options(options, ByBytes, Default::default(), DefaultLifecycle::default()),
             hasher: RandomState::default(),
             updates: RwLock::default(),
         }
@@ -141,6 +151,12 @@ mod tests {
         let cached = |number| rows.get(written(number).key(), || Ok(None)).expect("the read does not fail");
         assert_eq!([0, 49_999].map(cached), [Some(b"written".to_vec()), None]);
         assert_eq!(get(&rows, None), Some(b"read".to_vec()));
+    }
+
+    #[test]
+    fn the_shards_of_a_large_cache_stay_small() {
+        let rows = Rows::new(1 << 30);
+        assert_eq!(rows.cache.shard_capacity(), SHARD_BYTES);
     }
 
     #[test]
