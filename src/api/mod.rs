@@ -15,8 +15,9 @@ pub mod top;
 pub mod touch;
 pub mod transaction;
 pub mod valid;
+mod views;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -24,9 +25,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use self::batch::{BatchRequest, ItemOutcome};
-use self::feed::{
-    CatchUpPage, CatchUpRequest, ImportRequest, Marks, SiteImport, SiteStatus, WatchPage, WatchRequest,
-};
+use self::feed::{CatchUpPage, CatchUpRequest, ImportRequest, Marks, SiteImport, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
 use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
@@ -37,28 +36,21 @@ pub use self::requests::{
 use self::top::ClusterTop;
 use self::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use self::valid::Valid;
-use crate::antientropy::progress::NodeRepair;
-use crate::hinted::kept::KeptHints;
+pub use self::views::{
+    ExplainView, HintLogView, HintsView, NodeView, NodeWorkersView, Observed, RepairProgress, RepairRequest,
+    ReplicaView, StatusView,
+};
 use crate::net::transport::BoxFuture;
-use crate::replica::quarantine::DamageReport;
-use crate::replica::refill::RefillView;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
-use crate::ring::served::{Served, Working};
 use crate::ring::sites::SiteChange;
-use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::security::login::Caller;
-use crate::security::posture::Posture;
 use crate::security::token::Secret;
 use crate::security::users::{UserChange, UserError};
-use crate::telemetry::failures::RecentFailures;
-use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::trends::Trends;
-use crate::telemetry::workers::{Work, WorkReport};
-use crate::tombstone::due::DueTombstones;
+use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{KeyspaceId, LinkId, MapVersion, NodeId};
 use crate::types::policy::{Conflicts, Keyspace};
@@ -227,6 +219,20 @@ pub trait SiteHandler: Guarded {
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
     fn redis_nodes(&self) -> Vec<(NodeId, String)>;
+    /// Reads keys like [`KvHandler::transact_get`], and keeps others from writing them if the cluster has level 14. The values
+    /// count only if [`RedisHandler::transact_held`] is then applied.
+    fn hold_keys<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactGetRequest>,
+    ) -> BoxFuture<'a, Result<transaction::HeldValues, Failure>>;
+    /// Runs a transaction like [`KvHandler::transact`]. If its keys are `held`, it must name them in the order of their read.
+    fn transact_held<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactRequest>,
+        held: Option<transaction::HeldKeys>,
+    ) -> BoxFuture<'a, Result<TransactDone, Failure>>;
 }
 
 /// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.
@@ -237,171 +243,6 @@ pub trait TableHandler: IndexHandler + ClusterHandler {
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>>;
     /// An estimate for the whole cluster, which can be a minute old. It is zero while there is none.
     fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize>;
-}
-
-/// What the command `status` shows about one node.
-#[derive(Debug, Clone, PartialEq)]
-pub struct NodeView {
-    pub node_id: String,
-    pub name: String,
-    pub address: String,
-    pub client_address: String,
-    pub zone: String,
-    pub state: String,
-    pub ownership: f64,
-    pub hints: u64,
-    pub disk_bytes: u64,
-    pub durability: String,
-    pub map_version: u64,
-    pub hints_delivered: u64,
-    pub hints_per_second: u64,
-    pub hints_refused: u64,
-    pub hints_refusal: String,
-    /// For each partition there is a time at which its replicas were last proved equal. This is the oldest of
-    /// these times, for the partitions that the node owns.
-    pub proved: WallMs,
-    /// How far the node has copied its data back, if it has lost its disk.
-    pub refill: Option<RefillView>,
-    /// Which data the node has found damaged; `None` if the node does not answer.
-    pub damage: Option<DamageReport>,
-    /// The tombstones that are old enough to be purged but still stored, as the node reports them; `None` if
-    /// it does not answer.
-    pub tombstones: Option<DueTombstones>,
-    /// A problem that prevents the node from working, as far as the node that answers `status` knows it.
-    /// Empty if there is none.
-    pub problem: String,
-    /// Whether the node's disk is full. False if the node does not answer.
-    pub disk_full: bool,
-    /// The requests of clients that the node has finished since it was started; `None` if it does not answer.
-    pub finished: Option<FinishedRequests>,
-    /// The reads and the writes of clients that have just failed on the node.
-    pub failed_reads: Option<RecentFailures>,
-    pub failed_writes: Option<RecentFailures>,
-    /// The release that the node ran when it was last connected; empty if it is not known.
-    pub release: String,
-    /// The level of that release; 0 if it is not known.
-    pub release_level: u32,
-    /// For how long the node has been in its state, as far as the answering node knows.
-    pub state_for: Duration,
-    /// The number of partitions that the node owns, but in which it refuses reads.
-    pub incomplete_partitions: usize,
-    /// `None` if the node does not answer, or runs a release without TLS.
-    pub security: Option<Posture>,
-    /// `None` if the node does not answer, or runs a release below level 14.
-    pub trends: Option<Trends>,
-}
-
-/// What the command `status` shows about the cluster.
-#[derive(Debug, Clone, PartialEq)]
-pub struct StatusView {
-    pub cluster_id: String,
-    pub layout_version: u64,
-    pub map_version: u64,
-    pub partitions: u32,
-    pub nodes: Vec<NodeView>,
-    pub answered_by: String,
-    /// For each partition, when its replicas were last proved equal.
-    pub proved: Vec<WallMs>,
-    /// The wall-clock time of the node that answers.
-    pub now: WallMs,
-    /// The level of the cluster.
-    pub release_level: u32,
-    /// What the cluster waits for before it uses the formats of a newer release; empty if it waits for nothing.
-    pub upgrade: String,
-    /// Which keyspaces can be read and written.
-    pub served: Vec<Served>,
-    /// The keyspaces of which there is an estimate, by name.
-    pub sizes: BTreeMap<String, KeyspaceSize>,
-    /// Why the cluster map can't be changed, and the way out.
-    pub map_problem: Option<String>,
-    /// What an operator should know about TLS and keys.
-    pub security_notes: Vec<String>,
-    /// The mark of the last backup of each keyspace that has one.
-    pub backups: Vec<(String, WallMs)>,
-    /// The keyspaces that are closed for a restore.
-    pub restoring: Vec<String>,
-    /// The other sites of each keyspace.
-    pub sites: Vec<SiteStatus>,
-}
-
-/// What a node knows about the others when an operator asks about a change of the cluster's nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Observed {
-    /// The members that take requests, with what they can't do.
-    pub working: Working,
-    /// What is known about the disks.
-    pub disks: KnownDisks,
-    /// The nodes that copy no partitions now, because their disks are too full.
-    pub without_room: BTreeSet<NodeId>,
-}
-
-/// The hints that one node (the holder) stores for another one (the target).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HintLogView {
-    pub holder: NodeId,
-    pub holder_name: String,
-    pub target_name: String,
-    pub target_state: String,
-    pub kept: KeptHints,
-}
-
-/// All hints that wait for delivery in the cluster. Nodes that did not answer are listed in `silent`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HintsView {
-    pub logs: Vec<HintLogView>,
-    pub silent: Vec<NodeId>,
-}
-
-/// What the background jobs of one node do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeWorkersView {
-    /// The node.
-    pub node: NodeId,
-    /// Its name.
-    pub name: String,
-    /// Its jobs. The reasons name the nodes that the jobs wait for.
-    pub workers: Vec<WorkReport>,
-    /// Why the node has not answered, or has not begun the work; empty if it has.
-    pub problem: String,
-}
-
-/// Which data an operator wants to repair. The default is all data.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RepairRequest {
-    /// If given, only this keyspace is repaired.
-    pub keyspace: Option<String>,
-    /// If given, only this partition is repaired.
-    pub partition: Option<u32>,
-}
-
-/// A report on how far a repair of the cluster is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RepairProgress {
-    /// The part of each node in the repair.
-    pub nodes: Vec<NodeRepair>,
-    /// Whether all nodes have finished or given up. Then this is the last report.
-    pub over: bool,
-}
-
-/// What the command `explain` shows about one replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplicaView {
-    pub node_id: String,
-    pub name: String,
-    pub zone: String,
-    pub role: String,
-    pub state: String,
-    pub version: String,
-}
-
-/// What the command `explain` shows about a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExplainView {
-    pub keyspace: String,
-    pub partition: u32,
-    pub position: String,
-    pub layout_version: u64,
-    pub replicas: Vec<ReplicaView>,
 }
 
 /// The request to create a keyspace. A setting that is not given gets its default.

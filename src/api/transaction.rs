@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::error::Invalid;
+use crate::net::transport::BoxFuture;
+use crate::types::error::{Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::TRANSACTION_KEYS;
 use crate::version::cas::command::{Mutation, Precondition};
 use crate::version::cas::program_reply::ProgramReply;
+use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 
 /// A key with the name of its keyspace.
@@ -63,6 +65,14 @@ pub struct TransactGetRequest {
     pub keys: Vec<NamedKey>,
     pub timeout: Duration,
 }
+
+pub type Commit = Box<dyn FnOnce(Vec<Action>) -> BoxFuture<'static, Result<TransactDone, Failure>> + Send>;
+
+/// Keys that were read and are still held, until they get their changes or this is dropped.
+pub struct HeldKeys(pub Commit);
+
+/// The values of keys in the order of the request, and the holds on them if there are any.
+pub type HeldValues = (Vec<Register>, Option<HeldKeys>);
 
 /// Checks the number of keys. A front end calls this before it spends memory on them.
 pub fn check_count(field: &str, keys: usize) -> Result<(), Invalid> {

@@ -55,11 +55,12 @@ pub struct Changes {
     pub cut_arrays: u64,
 }
 
-/// All values of a record, including expired ones (rule 2).
+/// All values of a record, including expired ones (rule 2), and one that an acknowledged transaction may not have released yet.
 fn values(record: Option<Record>) -> BTreeSet<Bytes> {
+    let pending = record.as_ref().and_then(|record| record.cas().ok()?.register.pending_value().cloned());
     let all = record.map(|record| record.live(WallMs(0))).unwrap_or_default();
     let most = if canary::is_on(Canary::SiblingUnindexed) { 1 } else { all.len() };
-    all.into_iter().take(most).map(|live| live.value).collect()
+    all.into_iter().take(most).map(|live| live.value).chain(pending).collect()
 }
 
 /// The values that a write adds to a record, takes from it, and leaves in it.

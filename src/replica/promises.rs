@@ -1,4 +1,4 @@
-//! What a replica has promised for the keys of `cas` keyspaces: rules 1 and 2 of `src/quorum/cas/mod.rs`.
+//! What a replica has promised for the keys of `cas` keyspaces: rules 1, 2 and 19 of `src/quorum/cas/mod.rs`.
 //!
 //! A promise ends when its version is stored, because the record then says the same. The others are kept in two generations. When
 //! the young one is full or old enough, the old one is forgotten, and the low-water mark rises above it.
@@ -10,9 +10,10 @@
 use std::collections::BTreeMap;
 
 use crate::types::hash;
+use crate::types::ids::Nonce;
 use crate::types::limits::{CAS_PROMISE_LIFE, CAS_PROMISES};
 use crate::types::time::Mono;
-use crate::version::cas::version::{BallotNumber, CasBallot};
+use crate::version::cas::version::{BallotNumber, CasBallot, VoterTicket};
 
 /// The stored bound is this far above the greatest number. That is enough for days of writes, and for billions of restarts.
 const RESERVED: u64 = 1 << 32;
@@ -47,8 +48,9 @@ pub struct Promises {
     greatest: BallotNumber,
     /// On the disk, and synced.
     bound: BallotNumber,
-    /// The key whose version has passed the check, and is not in the storage yet.
-    writing: Option<KeyHash>,
+    /// The keys whose versions have passed the check, and are not in the storage yet. Each shard has one batch of them at most.
+    writing: Vec<KeyHash>,
+    fences: u64,
 }
 
 impl Promises {
@@ -73,6 +75,16 @@ impl Promises {
         self.low_water
     }
 
+    /// What a quick vote must bring along, if this replica runs as `process`.
+    pub fn ticket(&self, process: Nonce) -> VoterTicket {
+        VoterTicket { process, fences: self.fences }
+    }
+
+    /// Whether a coordinator has lately begun a round for the key, and has sent no version.
+    pub fn is_promised(&self, key: KeyHash) -> bool {
+        self.young.contains_key(&key) || self.old.contains_key(&key)
+    }
+
     /// How many promises are in memory.
     pub fn count(&self) -> usize {
         self.young.len() + self.old.len()
@@ -95,8 +107,14 @@ impl Promises {
         self.check(key, ballot)?;
         self.old.remove(&key);
         self.young.insert(key, ballot);
-        let must_wait = ballot.number > self.bound || self.writing == Some(key);
+        let must_wait = ballot.number > self.bound || self.writing.contains(&key);
         Ok(if must_wait { Promised::AfterCommit } else { Promised::Now })
+    }
+
+    /// Makes sure that no version with this ballot is accepted from now on.
+    pub fn bar(&mut self, now: Mono, key: KeyHash, ballot: CasBallot) {
+        // If this fails, something higher was promised.
+        let _ = ballot.successor().map(|next| self.promise(now, key, next));
     }
 
     /// Begins a new generation. This is safe at any time.
@@ -119,13 +137,14 @@ impl Promises {
         if Some(ballot) < stored {
             return Err(self.greatest);
         }
-        self.writing = Some(key);
+        self.writing.push(key);
         Ok(())
     }
 
     /// `written` is `None` if the storage has refused the version.
-    pub fn end_accept(&mut self, written: Option<CasBallot>) {
-        let Some((key, written)) = self.writing.take().zip(written) else { return };
+    pub fn end_accept(&mut self, key: KeyHash, written: Option<CasBallot>) {
+        self.writing.retain(|other| *other != key);
+        let Some(written) = written else { return };
         for generation in [&mut self.young, &mut self.old] {
             if generation.get(&key).is_some_and(|promised| *promised <= written) {
                 generation.remove(&key);
@@ -137,6 +156,7 @@ impl Promises {
     /// [`Promised::AfterCommit`].
     pub fn fence(&mut self, number: BallotNumber) -> BallotNumber {
         self.observe(number);
+        self.fences += 1;
         self.low_water = self.low_water.max(number);
         self.greatest
     }

@@ -89,6 +89,10 @@ pub struct Brings {
     pub lanes: bool,
     /// Whether replicas have probations (`src/tombstone/probation.rs`), and round the times in their index of dead records.
     pub probations: bool,
+    /// Whether a write of a `cas` key may take one round trip (rules 15 to 19 of `src/quorum/cas/mod.rs`).
+    pub quick_votes: bool,
+    /// Whether a transaction takes its holds without an open record, and others ban it (`src/quorum/transaction/mod.rs`).
+    pub bans: bool,
 }
 
 impl ReleaseLevel {
@@ -142,6 +146,8 @@ impl ReleaseLevel {
             tree_log: level >= 14,
             lanes: level >= 14,
             probations: level >= 14,
+            quick_votes: level >= 14,
+            bans: level >= 14,
         }
     }
 }

@@ -15,6 +15,7 @@
 //!   log of their changes (see `antientropy::change_log`).
 //! - `g`, a pointer to a dead record: a time by which it is dead, in milliseconds (8), its storage key.
 //!   The value is empty (see `tombstone::dead_index`).
+//! - `k`, a pointer to a held record (see `replica::held_keys`): the attempt that holds it (8), its storage key. The value is empty.
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
 //! - `j`, an entry of a journal (see `replica::journal`): the map version that switched the feed on (8), position (8).
 //! - `i`, an entry of an index (see `replica::index`): the map version that created the index (8), term and key. The value is
@@ -76,6 +77,8 @@ pub const REGION_TAG: u8 = b't';
 pub const TREE_LOG_PREFIX: [u8; 8] = [REGION_TAG, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
 /// First byte of a key that points to a dead record: one that was deleted, or that expires at a known time.
 pub const DEAD_TAG: u8 = b'g';
+/// The first byte of the pointers to records that a transaction holds.
+pub const HELD_TAG: u8 = b'k';
 /// First byte of the key under which the bytes of a damaged record are kept.
 pub const QUARANTINE_TAG: u8 = b'q';
 /// First byte of the key of an entry of an index.

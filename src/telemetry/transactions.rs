@@ -14,6 +14,7 @@ pub struct TransactionMetrics {
     pub failed: Counter,
     pub unfinished: Gauge,
     pub oldest_seconds: Gauge,
+    pub bans: Gauge,
     pub paused: Counter,
     pub pause_longest_seconds: Gauge<f64, AtomicU64>,
 }
@@ -32,10 +33,12 @@ impl TransactionMetrics {
             "Transactions that began, and ended with an error",
             metrics.failed.clone(),
         );
-        let help = "Transactions that may still hold keys, among those whose decision this node stores";
+        let help = "Transactions that may still hold keys, among those of which this node stores a hold or an open record";
         registry.register("unfinished", help, metrics.unfinished.clone());
         let help = "For how long this node has seen the oldest unfinished transaction";
         registry.register("oldest_seconds", help, metrics.oldest_seconds.clone());
+        let help = "Small records that this node keeps for good, so that a transaction of a failed node can't commit later";
+        registry.register("bans", help, metrics.bans.clone());
         registry.register("paused", "Transactions that have waited for a backup", metrics.paused.clone());
         let help = "The longest of these waits since the node started";
         registry.register("pause_longest_seconds", help, metrics.pause_longest_seconds.clone());

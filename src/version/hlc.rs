@@ -145,16 +145,17 @@ impl Hlc {
         self.forgotten = self.forgotten.max(std::mem::take(&mut self.bound));
     }
 
-    /// Returns a new bound if the last bound is not greater than all stamps that the clock has seen. The
-    /// caller must store the new bound before it stores a record with an observed stamp. Otherwise a
+    /// Returns a new bound if the stamps that the clock has seen have used up half of the last one, so that it is stored before a
+    /// put needs it. The caller must store the new bound before it stores a record with an observed stamp. Otherwise a
     /// restarted node could issue stamps below those of its own records.
     pub fn lease(&mut self) -> Option<Stamp> {
-        if self.last < self.bound {
+        let lease_ms = u64::try_from(CLOCK_LEASE.as_millis()).unwrap_or(0);
+        if self.last.wall().0 + lease_ms / 2 < self.bound.wall().0 {
             return None;
         }
-        let lease_ms = u64::try_from(CLOCK_LEASE.as_millis()).unwrap_or(0);
-        self.bound =
-            Stamp::at(WallMs(self.last.wall().0 + lease_ms)).max(self.last.next()).max(self.forgotten);
+        self.bound = Stamp::at(WallMs(self.last.wall().0 + lease_ms))
+            .max(self.last.next())
+            .max(self.forgotten.max(self.bound));
         // The greatest possible stamp is only reached if a hostile node sends it.
         let is_at_end = self.last == Stamp(u64::MAX);
         assert!(

@@ -50,8 +50,7 @@ fn interrupt(node: &Node) -> (Vec<u8>, Token) {
     let payload = std::mem::replace(&mut register.payload, Payload::Value("old".into()));
     let change = PendingChange { stamp: register.stamp, payload, kind: register.kind, expires_at: None };
     register.stamp = Stamp(1);
-    register.hold =
-        Some(Arc::new(Hold { holder: Holder { token, attempt: AttemptId(1) }, change: Some(change) }));
+    register.hold = Some(Arc::new(Hold { holder: Holder::named(token, AttemptId(1)), change: Some(change) }));
     let mut batch = Batch::new();
     for (storage_key, _, version) in [to, from] {
         let value = stored::encode(&storage_key, None, &encode_record(&Record::Cas(version.into())));

@@ -234,7 +234,7 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
-        /// From level 14 on: an `accept` whose version has an annex, and the question for an entry of the annexes.
+        /// From level 14 on: an `accept` with an annex or for a quick vote, and the question for an entry of the annexes.
         #[prost(bytes, tag = "90")]
         AcceptAnnexed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "91")]

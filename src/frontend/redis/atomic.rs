@@ -1,7 +1,8 @@
 //! Runs a program on several keys atomically. It reads the keys at one instant, runs the program on this node, and commits the
-//! changes as a transaction, on the condition that no key has changed. If one has, it begins again.
+//! changes as a transaction, on the condition that no key has changed. If one has, it begins again, and this time holds
+//! the keys from its read to its commit. So it does not starve beside other writers.
 //!
-//! 1. A program that changes nothing takes effect at the instant of its read, and needs no commit.
+//! 1. A program that changes nothing takes effect at the instant of its read, and needs no commit. But only a commit proves that holds have lasted.
 //! 2. A program never runs again after a commit that may have been applied.
 //! 3. The programs of a node that may write take turns for their keys, so only nodes compete. They take the turns in the order of
 //!    the keys, or two programs could wait for each other.
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::scope::{Scope, WRITE_TIME_MIN, random};
 use super::scripts;
 use super::watch::{WATCH_FAILED, WatchedKeys};
-use crate::api::transaction::{Action, NamedKey, TransactGetRequest, TransactRequest};
+use crate::api::transaction::{Action, HeldKeys, NamedKey, TransactGetRequest, TransactRequest};
 use crate::lua;
 use crate::redis::reply::Reply;
 use crate::redis::slot::Stored;
@@ -108,11 +109,13 @@ impl AtomicRun<'_> {
                 turns.push(timeout_at(last_start, turn).await.map_err(|_| conflict())?);
             }
         }
+        let mut holds_first = false;
         loop {
-            let failure = match self.attempt().await {
+            let failure = match self.attempt(holds_first).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => failure,
             };
+            holds_first |= failure.cause == Cause::Conflict && self.program.writes();
             let pause = match (failure.applied, &failure.cause) {
                 (Applied::No, Cause::Conflict) => Duration::from_micros(random() % PAUSE_MICROS),
                 (Applied::No, Cause::Overloaded(delay)) => *delay,
@@ -125,8 +128,9 @@ impl AtomicRun<'_> {
         }
     }
 
-    async fn attempt(&self) -> Result<Bytes, Failure> {
-        let registers = Arc::new(self.read().await?);
+    async fn attempt(&self, holds_first: bool) -> Result<Bytes, Failure> {
+        let (registers, held_keys) = self.read(holds_first).await?;
+        let registers = Arc::new(registers);
         if self.watched.iter().any(|(key, stamp)| stamp.get() != Some(&registers[key].stamp)) {
             return Ok(Reply::NullArray.to_bytes(self.scope.protocol));
         }
@@ -134,14 +138,14 @@ impl AtomicRun<'_> {
         let bytes = registers.values().map(|register| register.payload.bytes()).sum();
         let _held = self.scope.server.node.hold(bytes, true)?;
         let RanOnSeveral { reply, changes } = self.compute(registers.clone()).await?;
-        if !changes.is_empty() {
-            self.commit(&registers, changes).await?;
+        if !changes.is_empty() || held_keys.is_some() {
+            self.commit(&registers, changes, held_keys).await?;
         }
         Ok(reply)
     }
 
     /// An empty or too long key reads as absent, as in a program on one key. Only creating it is an error.
-    async fn read(&self) -> Result<Registers, Failure> {
+    async fn read(&self, holds: bool) -> Result<(Registers, Option<HeldKeys>), Failure> {
         let mut registers = Registers::new();
         let mut names = Vec::new();
         let mut keys = Vec::new();
@@ -153,12 +157,18 @@ impl AtomicRun<'_> {
                 registers.insert(name.clone(), Register::ABSENT);
             }
         }
-        if !keys.is_empty() {
-            let request = TransactGetRequest { keys, timeout: self.time_left() }.validate()?;
-            let found = self.scope.server.node.transact_get(&self.scope.caller, request).await?;
-            registers.extend(names.into_iter().zip(found));
+        if keys.is_empty() {
+            return Ok((registers, None));
         }
-        Ok(registers)
+        let Scope { server, caller, .. } = self.scope;
+        let request = TransactGetRequest { keys, timeout: self.time_left() }.validate()?;
+        let (found, held_keys) = if holds {
+            server.node.hold_keys(caller, request).await?
+        } else {
+            (server.node.transact_get(caller, request).await?, None)
+        };
+        registers.extend(names.into_iter().zip(found));
+        Ok((registers, held_keys))
     }
 
     async fn compute(&self, registers: Arc<Registers>) -> Result<RanOnSeveral, Invalid> {
@@ -176,6 +186,7 @@ impl AtomicRun<'_> {
         &self,
         registers: &Registers,
         mut changes: BTreeMap<Bytes, Option<Stored>>,
+        held_keys: Option<HeldKeys>,
     ) -> Result<(), Failure> {
         let mut actions = Vec::new();
         for (name, register) in registers {
@@ -190,7 +201,8 @@ impl AtomicRun<'_> {
         let node = &self.scope.server.node;
         let timeout = self.time_left().max(WRITE_TIME_MIN);
         let request = TransactRequest { actions, request_id: None, is_id_final: false, timeout };
-        let done = node.transact(&self.scope.caller, request.validate(node.value_limit())?).await?;
+        let done =
+            node.transact_held(&self.scope.caller, request.validate(node.value_limit())?, held_keys).await?;
         if done.applied { Ok(()) } else { Err(conflict()) }
     }
 

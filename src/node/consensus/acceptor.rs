@@ -10,26 +10,29 @@ use super::backups::RunningBackups;
 use crate::node::host::env::Clock;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::store::Committer;
-use crate::node::store::job::{Done, Job, Vote, copy_cause};
+use crate::node::store::job::{Done, Job, Vote, Voter, copy_cause};
 use crate::node::store::shown::Shown;
 use crate::node::store::writer::load_cause;
-use crate::quorum::cas::messages::Response;
+use crate::quorum::cas::messages::{Response, Terms};
 use crate::replica::annexes::Annexes;
-use crate::replica::fetch::Copy;
-use crate::replica::partition_copies::Condition;
-use crate::replica::promises::{KeyHash, Promised, Promises};
+use crate::replica::fetch::{Copy, fetch_for_get};
+use crate::replica::promises::{KeyHash, Promised};
 use crate::replica::refill::Refill;
 use crate::rpc::messages::cas::Motion;
 use crate::storage::Storage;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
-use crate::types::ids::TreeId;
+use crate::types::ids::{Nonce, TreeId};
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::version::cas::version::{BallotNumber, CasBallot};
+use crate::version::codec;
+use crate::version::record::Record;
 
 /// This node as a replica of `cas` keys.
 pub struct Acceptor {
-    pub promises: Arc<Mutex<Promises>>,
+    pub voter: Arc<Voter>,
+    /// That of this node.
+    pub process: Nonce,
     pub annexes: Mutex<Annexes>,
     pub committer: Committer,
     pub refill: Arc<Refill>,
@@ -52,36 +55,76 @@ impl Acceptor {
         if self.refill.lacks(tree) {
             return done(Err(Cause::NotServing("being refilled, and does not vote yet".into())));
         }
-        match motion {
-            Motion::Prepare(ballot) => self.promise(tree, storage_key, ballot, done),
-            Motion::Accept(version, bytes, annex) => {
-                // Even if this replica refuses the version, the next coordinator may find it on another one.
-                if let Some(annex) = annex {
-                    self.annexes.lock().keep(self.clock.mono(), KeyHash::of(&storage_key), annex);
-                }
-                self.backups.note_vote(tree.keyspace, &version.register);
-                let condition = Condition::Counts(tree, version.ballot.epoch);
-                let vote = Vote { promises: self.promises.clone(), storage_key, version, bytes };
-                self.committer.submit_if(condition, Job::Accept(vote, done));
+        let hash = KeyHash::of(&storage_key);
+        let (version, bytes, annex, terms) = match motion {
+            Motion::Prepare(ballot) => return self.promise(tree, storage_key, hash, ballot, done),
+            Motion::Accept(version, bytes, annex, terms) => (version, bytes, annex, terms),
+        };
+        // Even if this replica refuses the version, the next coordinator may find it on another one.
+        if let Some(annex) = annex {
+            self.annexes.lock().keep(self.clock.mono(), hash, annex);
+        }
+        let vote = Vote { voter: self.voter.clone(), storage_key, hash, tree, version, bytes };
+        match terms {
+            Some(terms) => self.vote_quickly(vote, terms, done),
+            None => self.vote(vote, done),
+        }
+    }
+
+    fn vote(&self, vote: Vote, done: Done<Response>) {
+        self.backups.note_vote(vote.tree.keyspace, &vote.version.register);
+        self.committer.submit(Job::Accept(vote, done));
+    }
+
+    /// Both phases in one request. The promise also brings a cold record into the caches, so the job does not wait for the disk.
+    fn vote_quickly(self: &Arc<Self>, vote: Vote, terms: Terms, done: Done<Response>) {
+        let (tree, storage_key, hash, ballot) =
+            (vote.tree, vote.storage_key.clone(), vote.hash, vote.version.ballot);
+        let acceptor = self.clone();
+        let go_on = move |promised: Result<Response, Cause>| {
+            let ticket = acceptor.voter.promises.lock().ticket(acceptor.process);
+            let Some(refusal) = promised.map(|promised| terms.refusal(promised, ticket)).transpose() else {
+                return acceptor.vote(vote, done);
+            };
+            acceptor.voter.promises.lock().bar(acceptor.clock.mono(), hash, ballot);
+            done(refusal);
+        };
+        self.promise(tree, storage_key, hash, ballot, Box::new(go_on));
+    }
+
+    /// Whether nothing here speaks against a write through any home replica: the key is quiet, no coordinator has lately read it, and
+    /// it has no pinned receipts, which grow old only while one process makes the versions.
+    pub fn is_quiet(&self, storage_key: &[u8]) -> bool {
+        if self.voter.promises.lock().is_promised(KeyHash::of(storage_key)) {
+            return false;
+        }
+        let has_no_pinned = |record: Record| record.cas().is_ok_and(|version| version.receipts.pinned() == 0);
+        match self.committer.read_cached(|storage| fetch_for_get(storage, storage_key)) {
+            // A record that has left the caches was not written lately.
+            None | Some(Ok(None)) => true,
+            Some(Ok(Some(copy))) => {
+                copy.record.cas().is_ok_and(|version| version.register.is_quiet(self.clock.wall()))
+                    && codec::decode_record(&copy.bytes).is_ok_and(has_no_pinned)
             }
+            Some(Err(_)) => false,
         }
     }
 
     /// When this returns, each vote at or below `number` is on the disk, or will never be given.
     pub async fn fence(&self, number: BallotNumber) -> Result<BallotNumber, Cause> {
-        let greatest = self.promises.lock().fence(number);
-        self.committer.secure_promises(&self.promises).await.map(|()| greatest)
+        let greatest = self.voter.promises.lock().fence(number);
+        self.committer.secure_promises(&self.voter.promises).await.map(|()| greatest)
     }
 
     fn promise(
         self: &Arc<Self>,
         tree: TreeId,
         storage_key: Vec<u8>,
+        key: KeyHash,
         ballot: CasBallot,
         done: Done<Response>,
     ) {
-        let key = KeyHash::of(&storage_key);
-        let mut promises = self.promises.lock();
+        let mut promises = self.voter.promises.lock();
         let promised = promises.promise(self.clock.mono(), key, ballot);
         self.metrics.cas_promises.set(i64::try_from(promises.count()).unwrap_or(i64::MAX));
         drop(promises);
@@ -107,9 +150,9 @@ impl Acceptor {
         }
         let acceptor = self.clone();
         spawn_boxed(async move {
-            let Acceptor { committer, promises, .. } = &*acceptor;
+            let Acceptor { committer, voter, .. } = &*acceptor;
             if promised == Promised::AfterCommit
-                && let Err(cause) = committer.secure_promises(promises).await
+                && let Err(cause) = committer.secure_promises(&voter.promises).await
             {
                 return done(Err(cause));
             }

@@ -1,4 +1,5 @@
-//! Brings a command to the first home replica of its key that can be reached, so that coordinators seldom compete.
+//! Brings a command to the first home replica of its key that can be reached, so that coordinators seldom compete. Nobody competes
+//! for a quiet key, so any home replica coordinates its write. Holds and releases always go to the first, where the writes wait for them.
 //! `src/quorum/forward.rs` decides when the next one is asked.
 //!
 //! Invariant: once an attempt of a write may have taken effect, later ones are marked as repeats, and no failure says "not applied".
@@ -98,6 +99,15 @@ impl Consensus {
         let mut homes = route.homes.to_vec();
         homes.retain(|node| self.is_reachable(*node));
         homes.sort_by_cached_key(|node| self.links.is_silent(*node));
+        let stored_key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
+        if let Some(own @ 1..) = homes.iter().position(|node| *node == self.me)
+            && matches!(&command, Command::Write(write) if write.attempt.droppable().is_some() && !*is_in_doubt)
+            && self.may_vote_quickly(route)
+            && self.acceptor.is_quiet(&stored_key.storage_key)
+            && !self.acceptor.refill.lacks(route.tree())
+        {
+            homes[..=own].rotate_right(1);
+        }
         let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt });
         let mut refusals = Refusals::default();
         let mut effects = Vec::new();
@@ -119,8 +129,7 @@ impl Consensus {
                 write.attempt.is_first &= !*is_in_doubt;
             }
             let answer = if to == self.me {
-                let key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
-                Ok(self.coordinate(route, key, command.clone(), deadline).await)
+                Ok(self.coordinate(route, stored_key.clone(), command.clone(), deadline).await)
             } else {
                 self.acceptor.metrics.forwarded.inc();
                 let request = Propose {

@@ -24,7 +24,7 @@ use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::disks::full_disks;
-use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response};
+use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response, Terms};
 use crate::quorum::cas::proposer::Proposer;
 use crate::quorum::tally::Tally;
 use crate::replica::promises::KeyHash;
@@ -39,10 +39,11 @@ use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
 use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
+use crate::version::cas::annex::Annex;
 use crate::version::cas::command::Command;
 use crate::version::cas::draft::Moment;
 use crate::version::cas::program::Effort;
-use crate::version::cas::version::{BallotNumber, CasBallot};
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 use crate::version::codec;
 use crate::version::hlc::Stamp;
 use crate::version::record::Record;
@@ -134,6 +135,8 @@ pub struct RunningKey {
     /// The replicas that have had no room for a version of the present commands.
     full: Nodes,
     missed: Option<Arc<Missed>>,
+    /// The request for its own vote, until another replica has given a quick one.
+    own_vote: Option<Motion>,
 }
 
 impl Driver for RunningKey {
@@ -145,7 +148,7 @@ impl Driver for RunningKey {
         let KeyOrder { claim, route, key, head_start } = order;
         let machine = Proposer::new(head_start)
             .with_interpreter(lua::INTERPRETER)
-            .omitting_checksums(!route.map.level.brings().annexes);
+            .for_older_releases(!route.map.level.brings().annexes);
         RunningKey {
             consensus: consensus.clone(),
             claim,
@@ -160,6 +163,7 @@ impl Driver for RunningKey {
             report: PollReport::default(),
             full: Nodes::new(),
             missed: None,
+            own_vote: None,
         }
     }
 
@@ -246,6 +250,9 @@ impl RunningKey {
                 acceptor.metrics.cas_outbid.inc();
                 (poll, node, Some(response), Some("another coordinator competes for the key".into()))
             }
+            Report::Heard(poll, node, response @ Response::Declined(_)) => {
+                (poll, node, Some(response), Some("it has declined a quick vote".into()))
+            }
             Report::Heard(poll, node, response) => (poll, node, Some(response), None),
             Report::Failed(poll, node, why) => (poll, node, None, why),
             Report::Full(poll, node) => {
@@ -314,32 +321,64 @@ impl RunningKey {
         let wall = if self.route.keyspace.is_internal() { WallRange::exact(WallMs(0)) } else { wall };
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
-        let mut promises = acceptor.promises.lock();
+        let quick = self.consensus.may_vote_quickly(&self.route).then_some(*me);
+        let mut promises = acceptor.voter.promises.lock();
         let ballot =
             CasBallot { epoch: self.route.owners().epoch, number: promises.issue(), process, sequel: 0 };
-        Plan { ballot, low_water: promises.low_water(), voters, has_room, moment, random }
+        Plan { ballot, low_water: promises.low_water(), voters, has_room, quick, moment, random }
+    }
+
+    /// Returns the request for a vote on the version.
+    fn begin_version(
+        &mut self,
+        poll: Poll,
+        version: Arc<CasVersion>,
+        annex: Annex,
+    ) -> impl Fn(Option<Terms>) -> Motion + use<> {
+        let Consensus { me, acceptor, hints, .. } = &*self.consensus;
+        acceptor.metrics.cas_versions.inc();
+        let record = Bytes::from(codec::encode_record(&Record::Cas(version.clone())));
+        self.missed = Some(Arc::new(Missed {
+            hints: hints.clone(),
+            storage_key: self.key.storage_key.clone(),
+            record: record.clone(),
+            nodes: Mutex::new(self.route.homes.iter().copied().filter(|node| node != me).collect()),
+            is_decided: AtomicBool::new(false),
+        }));
+        let annex = (!annex.is_empty() && self.route.map.level.brings().annexes).then(|| Arc::new(annex));
+        self.begin_poll(poll);
+        move |terms| Motion::Accept(version.clone(), record.clone(), annex.clone(), terms)
     }
 
     fn carry_out(&mut self, effect: Effect) {
-        let Consensus { me, acceptor, hints, .. } = &*self.consensus;
+        let me = self.consensus.me;
         match effect {
             Effect::Prepare(poll, ballot) => {
-                acceptor.metrics.cas_prepares.inc();
+                self.consensus.acceptor.metrics.cas_prepares.inc();
                 self.missed = None;
-                self.ask_all(poll, &Motion::Prepare(ballot));
+                self.begin_poll(poll);
+                self.route.homes.iter().for_each(|node| self.ask(*node, poll, Motion::Prepare(ballot)));
+            }
+            Effect::PrepareOwn(poll, ballot) => {
+                self.missed = None;
+                self.begin_poll(poll);
+                self.ask(me, poll, Motion::Prepare(ballot));
             }
             Effect::Accept(poll, version, annex) => {
-                acceptor.metrics.cas_versions.inc();
-                let record = Bytes::from(codec::encode_record(&Record::Cas(version.clone())));
-                self.missed = Some(Arc::new(Missed {
-                    hints: hints.clone(),
-                    storage_key: self.key.storage_key.clone(),
-                    record: record.clone(),
-                    nodes: Mutex::new(self.route.homes.iter().copied().filter(|node| node != me).collect()),
-                    is_decided: AtomicBool::new(false),
-                }));
-                let is_sent = !annex.is_empty() && self.route.map.level.brings().annexes;
-                self.ask_all(poll, &Motion::Accept(version, record, is_sent.then(|| Arc::new(annex))));
+                let motion = self.begin_version(poll, version, annex);
+                self.route.homes.iter().for_each(|node| self.ask(*node, poll, motion(None)));
+            }
+            Effect::AcceptQuickly(poll, version, annex, base) => {
+                let motion = self.begin_version(poll, version, annex);
+                for node in self.route.homes.iter().filter(|node| **node != me) {
+                    let ticket = self.consensus.tickets.lock().get(node).copied();
+                    self.ask(*node, poll, motion(Some(Terms { ticket, base })));
+                }
+                self.own_vote = Some(motion(None));
+            }
+            Effect::AcceptOwn(poll) => {
+                let motion = self.own_vote.take().expect("the other replicas were asked first");
+                self.ask(me, poll, motion);
             }
             Effect::Decided => {
                 self.missed.take().inspect(|missed| missed.is_decided.store(true, Ordering::Relaxed));
@@ -358,25 +397,20 @@ impl RunningKey {
         self.waiters.values().take(TOP_ROWS).map(|waiter| &waiter.trace)
     }
 
-    fn ask_all(&mut self, poll: Poll, motion: &Motion) {
+    fn begin_poll(&mut self, poll: Poll) {
         self.report = PollReport { poll, ..PollReport::default() };
         let now = self.consensus.acceptor.clock.mono();
-        for trace in self.traces() {
-            trace.with(|timeline| {
-                timeline.end(Stage::Queue, now, true);
-                for node in &self.route.homes {
-                    timeline.begin(Stage::of_copy(*node, self.consensus.me), now);
-                }
-            });
-        }
-        self.route.homes.iter().for_each(|node| self.ask(*node, poll, motion.clone()));
+        self.traces().for_each(|trace| trace.end(Stage::Queue, now, true));
     }
 
     fn ask(&self, node: NodeId, poll: Poll, motion: Motion) {
-        let Consensus { me, acceptor, links, .. } = &*self.consensus;
+        let Consensus { me, acceptor, links, tickets, .. } = &*self.consensus;
+        let now = acceptor.clock.mono();
+        self.traces().for_each(|trace| trace.begin(Stage::of_copy(node, *me), now));
         let address = self.address.clone();
         let send = move |report| address.send(News::Replica(report));
-        let promises = acceptor.promises.clone();
+        let promises = acceptor.voter.promises.clone();
+        let tickets = tickets.clone();
         let missed = self.missed.clone();
         // This also runs after the driver has finished.
         let note = move |response: Response| {
@@ -384,6 +418,7 @@ impl RunningKey {
                 (Response::Outbid(number), _) => promises.lock().observe(*number),
                 (Response::Promised(Some(version)), _) => promises.lock().observe(version.ballot.number),
                 (Response::Accepted, Some(missed)) => missed.nodes.lock().retain(|other| *other != node),
+                (Response::Declined(ticket), _) => _ = tickets.lock().insert(node, *ticket),
                 (Response::Promised(None) | Response::Accepted, _) => {}
             }
             Report::Heard(poll, node, response)

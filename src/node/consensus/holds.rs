@@ -13,14 +13,16 @@ use crate::net::transport::BoxFuture;
 use crate::quorum::cas::messages::Decision;
 use crate::quorum::transaction::finisher::{Effect, Ending, Finisher, Goal, MetHold};
 use crate::quorum::transaction::ledger::{Call, CallResult, Participant};
+use crate::quorum::transaction::{InTheWay, hold_in_the_way};
 use crate::ring::layout::ClusterMap;
 use crate::ring::ledger::LEDGER;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
+use crate::types::limits::HOLD_LOOK;
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
-use crate::version::cas::holder::{Holder, Release, Token};
+use crate::version::cas::holder::{Holder, Release, RunBy, Token};
 use crate::version::cas::receipts::Obstacle;
 
 /// The pause before a write is tried again, while a running transaction holds its key.
@@ -45,7 +47,7 @@ fn outdated_map() -> Failure {
 
 impl Consensus {
     /// Runs a command, on any node. If a transaction holds the key, a read follows rule 7 of `src/quorum/transaction/mod.rs`, and a
-    /// write waits. It fails as [`Cause::Conflict`] if its time is nearly up, or at once if it must not wait.
+    /// write waits. It fails as [`Cause::Conflict`] if its time is nearly up.
     pub async fn run(
         self: &Arc<Self>,
         route: &Route,
@@ -56,27 +58,34 @@ impl Consensus {
         let is_read = command == Command::Read;
         let mut is_in_doubt = false;
         let mut last_try = None;
-        let mut first_holder = None;
         let failure = loop {
             let mut decision = self.dispatch(route, key, &command, &mut is_in_doubt, deadline).await?;
-            let holder = match (decision.result.outcome, decision.result.found.hold.take()) {
-                (Err(Obstacle::Held(holder)), _) => holder,
-                (_, Some(hold)) if is_read && *first_holder.get_or_insert(hold.holder) == hold.holder => {
-                    hold.holder
+            let found = &decision.result.found;
+            let in_the_way = match decision.result.outcome {
+                Err(Obstacle::Held(holder)) => Some(InTheWay { holder, must_end: true }),
+                _ if is_read && found.hold.is_some() => {
+                    hold_in_the_way(found, last_try.is_some(), self.acceptor.clock.wall_range().earliest)
                 }
-                _ => return Ok(decision),
+                _ => None,
+            };
+            let Some(InTheWay { holder, must_end }) = in_the_way else {
+                decision.result.found.hold = None;
+                return Ok(decision);
             };
             // A write with very little time would end as "may have been applied".
             let now = self.acceptor.clock.mono();
             let last_try = *last_try
                 .get_or_insert(deadline.minus(Duration::from_micros(deadline.micros_since(now) / 5)));
-            if now >= last_try || !(is_read || command.waits()) {
+            if now >= last_try {
                 break Failure::early(Cause::Conflict);
             }
-            match self.finish(holder.token, self.goal_for(route, key, holder, is_read), deadline).await {
-                Ok(Ending::Uncommitted) if is_read => return Ok(decision),
-                Ok(Ending::Uncommitted) => sleep(ASK_AGAIN_AFTER).await,
-                Ok(Ending::Done) => {}
+            match self.finish(holder.token, Goal::Key(self.met(route, key, holder, must_end)), deadline).await
+            {
+                // A write has waited at its coordinator already.
+                Ok(Ending::Uncommitted) if must_end => {
+                    sleep(if is_read { HOLD_LOOK } else { ASK_AGAIN_AFTER }).await
+                }
+                Ok(Ending::Uncommitted | Ending::Done) => {}
                 Err(failure) => break failure,
             }
         };
@@ -92,37 +101,40 @@ impl Consensus {
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let mut first_holder = None;
+        let mut pause = ASK_AGAIN_AFTER;
         loop {
+            // The key is read each time, because a runner may drop its hold without a word to the ledger.
             let decision = self.dispatch(route, key, &Command::Read, &mut false, deadline).await?;
             let holder = match decision.result.found.holder() {
                 Some(holder) if *first_holder.get_or_insert(holder) == holder => holder,
                 Some(_) | None => return Ok(decision),
             };
-            let mut pause = ASK_AGAIN_AFTER;
-            loop {
-                if self.acceptor.clock.mono() + pause >= deadline {
-                    return Err(Failure::early(Cause::Conflict));
-                }
-                let ending =
-                    self.finish(holder.token, self.goal_for(route, key, holder, false), deadline).await;
-                match ending.map_err(|failure| caused_by(failure, Applied::No))? {
-                    Ending::Done => break,
-                    Ending::Uncommitted => sleep(pause).await,
-                }
+            if self.acceptor.clock.mono() + pause >= deadline {
+                return Err(Failure::early(Cause::Conflict));
+            }
+            let ending =
+                self.finish(holder.token, Goal::Key(self.met(route, key, holder, true)), deadline).await;
+            if ending.map_err(|failure| caused_by(failure, Applied::No))? == Ending::Uncommitted {
+                sleep(pause).await;
                 pause = BACKUP_ASKS_WITHIN.min(pause * 2);
             }
         }
     }
 
-    fn goal_for(&self, route: &Route, key: &Key, holder: Holder, is_read: bool) -> Goal {
+    /// Whether the process that runs an attempt is dead, hangs or is cut off.
+    pub fn is_gone(&self, run_by: &RunBy) -> bool {
+        !self.answers(run_by.node) || self.links.process_of(run_by.node) != Some(run_by.process)
+    }
+
+    /// What a [`Finisher`] must know about a hold.
+    pub fn met(&self, route: &Route, key: &Key, holder: Holder, may_abort: bool) -> MetHold {
         let members = route.map.layout.members.iter().map(|member| member.id);
-        Goal::Key(MetHold {
-            key: Participant { keyspace: route.keyspace.id, key: key.clone() },
-            attempt: holder.attempt,
-            is_read,
-            now: self.acceptor.clock.wall(),
-            away: members.filter(|node| !self.is_reachable(*node) || self.links.is_silent(*node)).collect(),
-        })
+        let away = match holder.run_by {
+            Some(run_by) => self.is_gone(&run_by).then_some(run_by.node).into_iter().collect(),
+            None => members.filter(|node| !self.answers(*node)).collect(),
+        };
+        let key = Participant { keyspace: route.keyspace.id, key: key.clone() };
+        MetHold { key, holder, may_abort, now: self.acceptor.clock.wall(), away }
     }
 
     /// Runs a [`Finisher`].
@@ -137,7 +149,7 @@ impl Consensus {
             let mut effects = vec![Effect::Call(Call::Read)];
             loop {
                 let result = match effects.pop().expect("each event has an effect") {
-                    Effect::Call(call) => self.call(token, &call, deadline).await?,
+                    Effect::Call(call) => self.call(token, &call, &mut false, deadline).await?,
                     Effect::End(ending) => return Ok(ending),
                 };
                 machine.checked_step(self.acceptor.clock.mono(), result, &mut effects);
@@ -145,20 +157,25 @@ impl Consensus {
         })
     }
 
-    /// Makes one call for the transaction with this token.
+    /// Makes one call for the transaction with this token. `is_in_doubt` is set if a swap may still take effect after its result.
     pub async fn call(
         self: &Arc<Self>,
         token: Token,
         call: &Call,
+        is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<CallResult, Failure> {
         let result = match call {
-            Call::Read => {
-                CallResult::of_read(&self.on_ledger(token, Command::Read, deadline).await?.result.found)
-            }
+            Call::Read => CallResult::of_read(
+                &self.on_ledger(token, Command::Read, &mut false, deadline).await?.result.found,
+            ),
             Call::Swap(swap) => {
-                let write = Command::Write(swap.write(self.new_attempt()));
-                swap.result(&self.on_ledger(token, write, deadline).await?.result)
+                let write = Command::Write(swap.write(self.new_attempt(deadline)));
+                let decision = self.on_ledger(token, write, is_in_doubt, deadline).await;
+                let result = decision.map(|decision| swap.result(&decision.result));
+                *is_in_doubt |=
+                    result.as_ref().map_or_else(|failure| failure.applied == Applied::Maybe, Option::is_none);
+                result?
             }
             Call::Release(keys, release) => {
                 let results = join_all(keys.iter().map(|key| self.release(key, *release, deadline))).await;
@@ -175,12 +192,13 @@ impl Consensus {
         self: &Arc<Self>,
         token: Token,
         command: Command,
+        is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let key = Key::new(token.0.to_vec(), Bytes::new())?;
         let route =
             Route::find(self.map_with_ledger(deadline).await?, LEDGER, &token.0).ok_or_else(outdated_map)?;
-        self.dispatch(&route, &key, &command, &mut false, deadline).await
+        self.dispatch(&route, &key, &command, is_in_doubt, deadline).await
     }
 
     async fn release(
@@ -198,7 +216,7 @@ impl Consensus {
     }
 
     /// The current map. The ledger is fetched or created first, if that map lacks it.
-    async fn map_with_ledger(&self, deadline: Mono) -> Result<Arc<ClusterMap>, Failure> {
+    pub async fn map_with_ledger(&self, deadline: Mono) -> Result<Arc<ClusterMap>, Failure> {
         if self.maps.current().keyspace(LEDGER).is_none() {
             let left = Duration::from_micros(deadline.micros_since(self.acceptor.clock.mono()));
             let created =

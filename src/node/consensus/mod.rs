@@ -11,9 +11,10 @@
 //!
 //! # The way of a conditional write
 //!
-//! 1. `src/node/requests/cas.rs` turns the request into a command. `src/node/consensus/dispatch.rs` brings it to the first home replica.
-//! 2. There `src/node/consensus/driver.rs` runs the state machine `src/quorum/cas/proposer.rs` for the key. It asks for promises, unless
-//!    it has just written the key. `src/node/consensus/acceptor.rs` answers by `src/replica/promises.rs`.
+//! 1. `src/node/requests/cas.rs` turns the request into a command. `src/node/consensus/dispatch.rs` brings it to the first home replica,
+//!    unless this node is a home replica and the key is quiet.
+//! 2. There `src/node/consensus/driver.rs` runs the state machine `src/quorum/cas/proposer.rs` for the key. It asks the others for promises,
+//!    unless it has just written the key or may ask for quick votes. `src/node/consensus/acceptor.rs` answers by `src/replica/promises.rs`.
 //! 3. `src/version/cas/draft.rs` runs all commands that wait on the newest version, which gives the next one.
 //! 4. Each replica checks its promises and stores the version (`src/node/store/votes.rs`). With a majority, each
 //!    command gets its answer.
@@ -29,6 +30,7 @@ pub mod fence;
 pub mod holds;
 pub mod queues;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,14 +44,17 @@ use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
 use crate::node::host::request_loop::Loops;
 use crate::node::peers::links::Links;
+use crate::node::store::job::Voter;
 use crate::replica::mint::stored_number;
 use crate::replica::promises::Promises;
 use crate::replica::stored::LoadError;
+use crate::ring::route::Route;
 use crate::storage::schema;
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{NodeId, RequestId};
+use crate::types::time::Mono;
 use crate::version::cas::receipts::Attempt;
-use crate::version::cas::version::BallotNumber;
+use crate::version::cas::version::{BallotNumber, VoterTicket};
 
 /// What the protocol uses of its node.
 pub struct Consensus {
@@ -59,6 +64,8 @@ pub struct Consensus {
     pub maps: Arc<Maps>,
     hints: Arc<Hints>,
     queues: Arc<Mutex<Queues>>,
+    /// What the other nodes have named last when they declined a quick vote.
+    tickets: Arc<Mutex<BTreeMap<NodeId, VoterTicket>>>,
     /// Held while the ledger is created or fetched, so that the first transactions don't compete for the next cluster map.
     ledger_turn: tokio::sync::Mutex<()>,
     /// The loops that drive the keys.
@@ -78,7 +85,8 @@ impl Consensus {
         let bound = BallotNumber(stored_number(committer.storage(), schema::META_BALLOT_BOUND)?);
         let promises = Arc::new(Mutex::new(Promises::new(bound)));
         let acceptor = Arc::new(Acceptor {
-            promises,
+            voter: Arc::new(Voter { promises, held: Mutex::default(), has_holds: Default::default() }),
+            process: links.process(),
             annexes: Mutex::default(),
             committer,
             refill: maps.refill.clone(),
@@ -93,6 +101,7 @@ impl Consensus {
             maps: maps.clone(),
             hints: hints.clone(),
             queues: Arc::default(),
+            tickets: Arc::default(),
             ledger_turn: Default::default(),
             keys: Loops::default(),
         }))
@@ -108,9 +117,28 @@ impl Consensus {
         homes.iter().find(|node| self.is_reachable(**node)) == Some(&self.me)
     }
 
-    /// The first attempt of a write that this node makes by itself.
-    pub fn new_attempt(&self) -> Attempt {
-        Attempt { id: self.random_id(), id_time: Some(self.acceptor.clock.wall()), is_first: true }
+    /// Whether `node` is this one, or its link is up and not silent.
+    pub fn answers(&self, node: NodeId) -> bool {
+        node == self.me || self.links.up(node).is_some_and(|link| !link.is_silent())
+    }
+
+    /// Rule 15. With a replica away or full, the second vote would wait for a second sync, so two rounds are as quick.
+    fn may_vote_quickly(&self, route: &Route) -> bool {
+        let Acceptor { committer, clock, .. } = &*self.acceptor;
+        let now = clock.mono();
+        let may_vote = |node: &NodeId| self.answers(*node) && !committer.disks().has_refused(*node, now);
+        let is_one_list = route.homes.len() == 3 && route.replicas.second.is_none();
+        route.map.level.brings().quick_votes
+            && is_one_list
+            && route.homes.contains(&self.me)
+            && route.homes.iter().all(may_vote)
+    }
+
+    /// The first attempt of a write without a client's id, which this node repeats until `deadline` at most.
+    pub fn new_attempt(&self, deadline: Mono) -> Attempt {
+        let clock = &self.acceptor.clock;
+        let timeout = Duration::from_micros(deadline.micros_since(clock.mono()));
+        Attempt::of_node(clock.wall(), timeout, self.maps.env.random())
     }
 
     pub fn random_id(&self) -> RequestId {

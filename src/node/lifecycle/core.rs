@@ -209,12 +209,20 @@ impl Core {
     }
 
     /// The job that purges tombstones, and a view of the tombstones that are due.
-    pub fn reaper(&self, sites: Arc<KnownMarks>) -> (Reaper, watch::Receiver<DueTombstones>) {
+    pub fn reaper(
+        &self,
+        coordinator: Arc<Coordinator>,
+        sites: Arc<KnownMarks>,
+    ) -> (Reaper, watch::Receiver<DueTombstones>) {
         let times = self.committer.probations().lock().times();
         Reaper::new(tombstones::parts::ReaperParts {
             me: self.me.node,
             committer: self.committer.clone(),
             consensus: self.consensus.clone(),
+            read_with_hold: Box::new(move |route, key, deadline| {
+                let coordinator = coordinator.clone();
+                Box::pin(async move { coordinator.read_with_hold(&route, &key, deadline).await })
+            }),
             sites,
             admission: self.admission.clone(),
             clock: self.clock(),

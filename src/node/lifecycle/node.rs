@@ -47,6 +47,7 @@ use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::expiry::Expiry;
+use crate::node::maintenance::holds::LeftHolds;
 use crate::node::maintenance::journals::Trimmer;
 use crate::node::maintenance::lost::heal_lost_ranges;
 use crate::node::maintenance::request_ids::forget_requests;
@@ -63,7 +64,7 @@ use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
 use crate::node::store::interval::sync_at_intervals;
-use crate::node::store::{Committer, blind, trees, warm_up};
+use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::replica::mint::stored_number;
@@ -226,7 +227,7 @@ impl Node {
             &core.links,
             Duration::from_millis(config.clock.max_skew_ms),
         ));
-        let (reaper, due_tombstones) = core.reaper(sites.clone());
+        let (reaper, due_tombstones) = core.reaper(coordinator.clone(), sites.clone());
         let disk = Arc::new(OwnDisk::new(core.committer.clone(), config.repair.transfer_rate_bytes));
         let census = core.census();
         let standing = Arc::new(OwnStanding {
@@ -373,6 +374,11 @@ impl Node {
         let consensus = node.service.coordinator.consensus.clone();
         let abandoned = Abandoned { consensus: consensus.clone(), admission: core.admission.clone() };
         node.tasks.spawn("transactions", abandoned.run());
+        node.tasks.spawn(
+            "holds",
+            LeftHolds { consensus: consensus.clone(), admission: core.admission.clone() }.run(),
+        );
+        node.tasks.spawn("clock bound", clock_bound::keep_ahead(core.committer.clone()));
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());
         node.tasks.spawn(
             "request ids",

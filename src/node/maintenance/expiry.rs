@@ -304,7 +304,7 @@ impl Expiry {
                 mutation,
                 condition: None,
                 ttl_ms: None,
-                attempt: self.consensus.new_attempt(),
+                attempt: self.consensus.new_attempt(self.now() + TIMEOUT_DEFAULT),
             })
         });
         let decision = self.consensus.run(route, key, command, self.now() + TIMEOUT_DEFAULT).await?;

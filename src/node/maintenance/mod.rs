@@ -9,7 +9,8 @@
 //! - [`journals`] trims the journals of feeds.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //! - [`expiry`] deletes the `cas` values and the items of DynamoDB tables whose TTL has ended.
-//! - [`transactions`] finishes the transactions of dead nodes.
+//! - [`holds`] frees the keys that the transactions of failed nodes have held.
+//! - [`transactions`] finishes the records that such transactions have opened below level 14, and counts what they have left.
 //! - [`census`] estimates how many live and dead rows each keyspace has.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
@@ -34,6 +35,7 @@
 
 pub mod census;
 pub mod expiry;
+pub mod holds;
 pub mod indexes;
 pub mod journals;
 pub mod keyspaces;

@@ -1,9 +1,10 @@
-//! Finishes the transactions whose runners have died or given up (`src/quorum/transaction/finisher.rs`).
+//! Finishes the opened records whose runners have died or given up (`src/quorum/transaction/finisher.rs`). It also sets the metrics of
+//! what transactions have left: those records, the holds of `holds.rs`, and bans.
 //!
 //! Each node reads its own entries of the ledger's index. The age of an entry counts from when this node first saw it, so no wrong clock
 //! delays the work. A request that meets a hold does not wait for this job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,18 @@ use crate::node::admission::Admission;
 use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
 use crate::quorum::transaction::finisher::Goal;
+use crate::quorum::transaction::ledger::{Entry, ONLY_BANS};
 use crate::replica::index::{ListEntries, Unlisted};
+use crate::replica::stored;
+use crate::ring::layout::ClusterMap;
 use crate::ring::ledger::{LEDGER, UNFINISHED};
 use crate::ring::route::Route;
 use crate::storage::span::successor;
+use crate::storage::{Storage, schema};
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::backlog::Backlog;
 use crate::types::error::{Cause, Failure};
+use crate::types::key::Key;
 use crate::types::limits::{HOLD_PATIENCE, SWEEP_RECORDS, TIMEOUT_DEFAULT};
 use crate::types::time::Mono;
 use crate::version::cas::holder::Token;
@@ -34,6 +40,9 @@ const PASS_ENTRIES: usize = 1 << 16;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How many transactions are finished at once while there is no backlog.
 const FINISHED_AT_ONCE: usize = 32;
+
+/// Bans are never deleted, so they are counted less often the more there are: about so many in each `LOOK_EVERY`.
+const BANS_OF_LOOK: usize = 1_000;
 
 /// The job, with what it uses of the node.
 pub struct Abandoned {
@@ -59,11 +68,17 @@ impl Abandoned {
         let mut pace = LogPace::default();
         let mut seen = Seen::new();
         let mut rest = LOOK_EVERY;
+        let mut next_count = self.now();
         while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
             tokio::time::sleep(std::mem::replace(&mut rest, LOOK_EVERY)).await;
             self.consensus.acceptor.backups.expire();
             if self.admission.check_serving().is_err() {
                 continue;
+            }
+            if self.now() >= next_count
+                && let Ok(bans) = self.count_bans().await
+            {
+                next_count = self.now() + LOOK_EVERY * (bans / BANS_OF_LOOK) as u32;
             }
             match self.pass(&mut seen).await {
                 Ok(until_next) => rest = until_next,
@@ -90,8 +105,9 @@ impl Abandoned {
         let now = self.now();
         let age = |one: &Unfinished| Duration::from_micros(now.micros_since(one.first_seen));
         let metrics = &self.consensus.acceptor.metrics.transactions;
-        metrics.unfinished.set(seen.len() as i64);
-        metrics.oldest_seconds.set(seen.values().map(age).max().unwrap_or_default().as_secs() as i64);
+        let (holders, oldest_hold) = self.holders(now);
+        metrics.unfinished.set((seen.len() + holders) as i64);
+        metrics.oldest_seconds.set(seen.values().map(age).fold(oldest_hold, Ord::max).as_secs() as i64);
 
         let mut due = Vec::new();
         let mut backlog = Backlog::default();
@@ -111,7 +127,7 @@ impl Abandoned {
         if !due.is_empty() {
             workers.running(Work::Transactions, 0, due.len() as u64);
         } else if workers.status(Work::Transactions).state != WorkState::Idle
-            && seen.values().all(|one| age(one) < HOLD_PATIENCE)
+            && seen.values().map(age).fold(oldest_hold, Ord::max) < HOLD_PATIENCE
         {
             workers.idle(Work::Transactions, Some(self.consensus.acceptor.clock.wall()));
         }
@@ -151,12 +167,64 @@ impl Abandoned {
         age.checked_sub(if first == Some(&maps.me) { HOLD_PATIENCE } else { ALL_REPLICAS_AFTER })
     }
 
+    /// How many attempts hold keys of this replica, and for how long the oldest one has.
+    fn holders(&self, now: Mono) -> (usize, Duration) {
+        let held = self.consensus.acceptor.voter.held.lock();
+        let oldest = held.0.values().map(|listed| now.micros_since(listed.since)).max().unwrap_or(0);
+        (
+            BTreeSet::from_iter(held.0.keys().map(|pointer| pointer.attempt())).len(),
+            Duration::from_micros(oldest),
+        )
+    }
+
+    async fn count_bans(&self) -> Result<usize, Failure> {
+        let filter = Filter { eq: Some(ONLY_BANS.to_string()), ..Filter::default() };
+        let mut count = 0;
+        self.each_entry(&filter, |_, _| {
+            count += 1;
+            true
+        })
+        .await?;
+        self.consensus.acceptor.metrics.transactions.bans.set(count as i64);
+        Ok(count)
+    }
+
     async fn list(&self, before: &Seen) -> Result<Seen, Failure> {
-        let mut seen = Seen::new();
+        let filter = Filter { start: Some((ONLY_BANS + 1).to_string()), ..Filter::default() };
+        let mut listed = Vec::new();
+        self.each_entry(&filter, |entry, key| {
+            listed.push((entry.to_vec(), key));
+            listed.len() < PASS_ENTRIES
+        })
+        .await?;
+        if listed.is_empty() {
+            return Ok(Seen::new());
+        }
         let map = self.consensus.maps.current();
-        let Some(keyspace) = map.keyspace(LEDGER).map(|ledger| ledger.id) else { return Ok(seen) };
-        let Some((id, index)) = map.modes.index(keyspace, UNFINISHED) else { return Ok(seen) };
-        let mut range = Bounds::of(index, &Filter::default())?.entries(None);
+        let now = self.now();
+        let read = self.consensus.acceptor.committer.read_in_background(move |_, storage| {
+            let token = |key: &Key| Some(Token(key.partition_key()[..].try_into().ok()?));
+            let real = listed.iter().filter(|(_, key)| !is_finished(storage, &map, key));
+            Vec::from_iter(real.filter_map(|(entry, key)| Some((entry.clone(), token(key)?))))
+        });
+        let with_age = |(entry, token): (Vec<u8>, Token)| {
+            let new = Unfinished { token, first_seen: now, next_try: None };
+            let known = before.get(&entry).copied();
+            (entry, known.unwrap_or(new))
+        };
+        Ok(read.await.into_iter().map(with_age).collect())
+    }
+
+    /// Visits this node's entries of the ledger's index, until `visit` returns false.
+    async fn each_entry(
+        &self,
+        filter: &Filter,
+        mut visit: impl FnMut(&[u8], Key) -> bool,
+    ) -> Result<(), Failure> {
+        let map = self.consensus.maps.current();
+        let Some(keyspace) = map.keyspace(LEDGER).map(|ledger| ledger.id) else { return Ok(()) };
+        let Some((id, index)) = map.modes.index(keyspace, UNFINISHED) else { return Ok(()) };
+        let mut range = Bounds::of(index, filter)?.entries(None);
         let partitions = map.partitions;
         loop {
             let request = ListEntries {
@@ -171,23 +239,31 @@ impl Abandoned {
                 match committer.read_in_background(move |_, storage| request.read(storage, partitions)).await
                 {
                     Ok(listing) => listing,
-                    Err(Unlisted::Building { .. }) => return Ok(seen),
+                    Err(Unlisted::Building { .. }) => return Ok(()),
                     Err(Unlisted::Storage(error)) => {
                         return Err(Failure::early(Cause::Storage(error.to_string())));
                     }
                 };
             for entry in listed.iter() {
                 range.start = successor(entry);
-                if let Some(key) = entries::key_of(index, entry)
-                    && let Ok(token) = key.partition_key()[..].try_into()
-                {
-                    let new = Unfinished { token: Token(token), first_seen: self.now(), next_try: None };
-                    seen.insert(entry.to_vec(), before.get(&entry[..]).copied().unwrap_or(new));
+                if entries::key_of(index, entry).is_some_and(|key| !visit(entry, key)) {
+                    return Ok(());
                 }
             }
-            if !more || seen.len() >= PASS_ENTRIES {
-                return Ok(seen);
+            if !more {
+                return Ok(());
             }
         }
     }
+}
+
+/// Whether this node's record of the ledger is absent or needs no more work. Its entry in the index can outlive it if it was damaged.
+fn is_finished(storage: &dyn Storage, map: &Arc<ClusterMap>, key: &Key) -> bool {
+    let Some(route) = Route::find(map.clone(), LEDGER, key.partition_key()) else { return true };
+    let Ok(found) = stored::load(storage, &schema::record_key(route.partition, route.keyspace.id, key))
+    else {
+        return false;
+    };
+    let value = found.and_then(|found| found.record.cas().ok()?.register.value().cloned());
+    value.is_none_or(|value| Entry::decode(&value).is_some_and(|entry| !entry.needs_finishing()))
 }

@@ -147,6 +147,8 @@ pub struct Links {
     contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
     /// The release that each other node ran when it was last connected.
     releases: Mutex<BTreeMap<NodeId, Release>>,
+    /// The process of each other node that has accepted this one last.
+    processes: Mutex<BTreeMap<NodeId, Nonce>>,
     /// The Redis address that each other node sent in its last handshake.
     redis_addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The nodes that have a link to this one.
@@ -184,6 +186,7 @@ impl Introduction for Links {
 
     fn welcomed(&self, peer: NodeId, welcome: &Welcome) {
         self.note_release(peer, welcome.release.clone());
+        self.processes.lock().insert(peer, welcome.nonce);
         self.redis_addresses.lock().insert(peer, welcome.redis_address.clone());
         self.observe_clock(welcome.clock);
         // This way the node knows the clocks of the others before it serves clients. Its own clock
@@ -214,6 +217,7 @@ impl Links {
             peers: Mutex::default(),
             contacts: watch::Sender::default(),
             releases: Mutex::default(),
+            processes: Mutex::default(),
             redis_addresses: Mutex::default(),
             callers: watch::Sender::default(),
             refill,
@@ -297,6 +301,11 @@ impl Links {
     /// The number of this run of the node's process.
     pub fn process(&self) -> Nonce {
         self.me.nonce
+    }
+
+    /// The process of a node, as far as this one knows.
+    pub fn process_of(&self, node: NodeId) -> Option<Nonce> {
+        if node == self.me.node { Some(self.me.nonce) } else { self.processes.lock().get(&node).copied() }
     }
 
     /// The time by this node's monotonic clock.

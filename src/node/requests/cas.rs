@@ -110,7 +110,7 @@ impl Coordinator {
             return Err(Invalid::new("context", problem).into());
         }
         let session = same_session(request.session.as_ref())?;
-        let write = self.cas_write(&request, route)?;
+        let write = self.cas_write(&request, route, deadline)?;
         let is_add = matches!(write.mutation, Mutation::Add(_));
         let result = match self.attempt_cas(route, &request.key, &write, false, deadline).await {
             Err(doubt) if doubt.applied == Applied::Maybe && request.idempotency.request_id.is_none() => {
@@ -191,7 +191,7 @@ impl Coordinator {
         None
     }
 
-    fn cas_write(&self, request: &WriteRequest, route: &Route) -> Result<CasWrite, Invalid> {
+    fn cas_write(&self, request: &WriteRequest, route: &Route, deadline: Mono) -> Result<CasWrite, Invalid> {
         let ttl_ms = request.ttl_ms.or(route.keyspace.ttl_ms);
         // A head start keeps the value. Without a copy, it would keep the whole message of a batch in memory.
         let copy = Bytes::copy_from_slice;
@@ -226,7 +226,7 @@ impl Coordinator {
         let Idempotency { request_id, id_time, is_first_attempt, .. } = request.idempotency;
         let attempt = match request_id {
             Some(id) => Attempt { id, id_time, is_first: is_first_attempt },
-            None => Attempt { id: self.turns.new_id(), id_time: Some(self.clock.wall()), is_first: true },
+            None => self.consensus.new_attempt(deadline),
         };
         Ok(CasWrite { mutation, condition: request.operation.condition().cloned(), ttl_ms, attempt })
     }
@@ -256,6 +256,24 @@ impl Coordinator {
             None => Some(Register::ABSENT),
         };
         Ok((register, done.replies))
+    }
+
+    /// The decided register of a key, with its hold.
+    pub async fn read_with_hold(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        deadline: Mono,
+    ) -> Result<Register, Failure> {
+        match self.read_majority(route, key, deadline).await {
+            Ok((Some(register), _)) => Ok(register),
+            Err(failure) if !Coordinator::may_read_again(&failure) => Err(failure),
+            Ok((None, _)) | Err(_) => {
+                let read =
+                    Box::pin(self.consensus.dispatch(route, key, &Command::Read, &mut false, deadline)).await;
+                Ok(read?.result.found)
+            }
+        }
     }
 
     pub(super) async fn get_cas(

@@ -1,6 +1,6 @@
 //! Serves the requests of clients: checks the rights for each one and that there is room for it, runs it, and counts its result.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +9,15 @@ use tokio::sync::watch;
 use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::api::batch::{BatchRequest, ItemOutcome};
-use crate::api::guard::{Entry, Guard};
-use crate::api::transaction::{TransactDone, TransactGetRequest, TransactRequest};
+use crate::api::guard::{Entry, Guard, Permitted};
+use crate::api::transaction::{HeldKeys, HeldValues, TransactDone, TransactGetRequest, TransactRequest};
 use crate::api::valid::Valid;
 use crate::api::{
     GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
     WriteRequest,
 };
 use crate::net::transport::BoxFuture;
+use crate::node::admission::Admitted;
 use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::gossip::GossipHandle;
 use crate::node::cluster::maps::Maps;
@@ -66,17 +67,58 @@ pub struct NodeService {
     pub env: Env,
 }
 
+/// The result of a request, and when it began and ended.
+pub(super) struct Served<T> {
+    pub result: Result<T, Failure>,
+    began: Mono,
+    ended: Mono,
+}
+
+/// The way of each request whose rights were checked. It runs `work` under its trace if it was admitted. Then it counts the result,
+/// and writes it to the audit log. `work` is pinned by the caller, so that a large future is not copied.
+pub(super) async fn serve<T>(
+    tracked: Tracked<'_>,
+    audit: impl IntoIterator<Item = Entry>,
+    admitted: Result<Admitted<'_>, Failure>,
+    work: Pin<&mut impl Future<Output = Result<T, Failure>>>,
+) -> Served<T> {
+    let result = match admitted {
+        Ok(_admitted) => tracked.trace.follow(work).await,
+        Err(failure) => Err(failure),
+    };
+    let began = tracked.began;
+    let ended = tracked.finish(&result);
+    audit.into_iter().for_each(|entry| entry.finish(&result));
+    Served { result, began, ended }
+}
+
 impl NodeService {
-    /// Counts a put or get that has had the time `timeout`. Returns the time of its end.
-    fn finish<T>(&self, tracked: Tracked<'_>, timeout: Duration, result: &Result<T, Failure>) -> Mono {
-        let began = tracked.began;
-        let ended = tracked.finish(result);
+    /// Tells admission how a put or a get has gone that had the time `timeout`.
+    fn note_pace<T>(&self, Served { result, began, ended }: &Served<T>, timeout: Duration) {
         self.coordinator.admission.finished(
-            Duration::from_micros(ended.micros_since(began)),
+            Duration::from_micros(ended.micros_since(*began)),
             timeout,
             result,
         );
-        ended
+    }
+
+    /// Serves a read of several keys, which `read` carries out. `found` gives the values of its result.
+    async fn serve_keys<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        caller: &Caller,
+        request: Valid<TransactGetRequest>,
+        read: impl FnOnce(Permitted<TransactGetRequest>) -> F,
+        found: impl FnOnce(&T) -> &[Register],
+    ) -> Result<T, Failure> {
+        let (request, entries) = self.guard.permit_all(caller, request)?;
+        let node = &self.coordinator;
+        let tracked = node.track_transaction(Verb::Get, &request.keys[0], request.timeout, request.permit());
+        let keys = request.keys.len();
+        let admitted =
+            node.admission.admit_many(keys, (keys * node.admission.usual_get()).min(BATCH_ANSWER_BYTES));
+        let result = serve(tracked, entries, admitted, pin!(read(request))).await.result?;
+        found(&result).iter().for_each(|register| node.admission.found(register.bytes()));
+        Ok(result)
     }
 }
 
@@ -98,24 +140,18 @@ impl KvHandler for NodeService {
     ) -> BoxFuture<'a, Result<WriteDone, Failure>> {
         Box::pin(async move {
             let (mut request, entry) = self.guard.permit(caller, request)?;
-            let coordinator = &self.coordinator;
-            let tracked = coordinator.track_write(&request, request.permit());
+            let node = &self.coordinator;
+            let tracked = node.track_write(&request, request.permit());
             let timeout = request.timeout;
             let is_named = request.idempotency.request_id.is_some();
-            let mut result = match coordinator.admission.admit_write(&request) {
-                Ok(_admitted) => {
-                    coordinator.admission.wait_out_pause(request.timeout_mut()).await;
-                    tracked.trace.follow(pin!(coordinator.write(request, true))).await
-                }
-                Err(failure) => Err(failure),
-            };
-            let ended = self.finish(tracked, timeout, &result);
-            if let Ok(done) = &mut result {
-                done.clock =
-                    is_named.then(|| ClockReading { process: coordinator.links.process(), at: ended });
+            let admitted = node.admission.admit_write(&request);
+            if admitted.is_ok() {
+                node.admission.wait_out_pause(request.timeout_mut()).await;
             }
-            entry.finish(&result);
-            result
+            let served = serve(tracked, [entry], admitted, pin!(node.write(request, true))).await;
+            self.note_pace(&served, timeout);
+            let clock = is_named.then(|| ClockReading { process: node.links.process(), at: served.ended });
+            Ok(WriteDone { clock, ..served.result? })
         })
     }
 
@@ -126,19 +162,13 @@ impl KvHandler for NodeService {
     ) -> BoxFuture<'a, Result<GetDone, Failure>> {
         Box::pin(async move {
             let (request, entry) = self.guard.permit(caller, request)?;
-            let coordinator = &self.coordinator;
-            let tracked = coordinator.track_get(&request, request.permit());
+            let node = &self.coordinator;
+            let tracked = node.track_get(&request, request.permit());
             let timeout = request.timeout;
-            let result = match coordinator.admission.admit_get(&request) {
-                Ok(_admitted) => tracked.trace.follow(pin!(coordinator.get(request))).await,
-                Err(failure) => Err(failure),
-            };
-            if let Ok(done) = &result {
-                coordinator.admission.found(done.bytes());
-            }
-            self.finish(tracked, timeout, &result);
-            entry.finish(&result);
-            result
+            let admitted = node.admission.admit_get(&request);
+            let served = serve(tracked, [entry], admitted, pin!(node.get(request))).await;
+            self.note_pace(&served, timeout);
+            served.result.inspect(|done| node.admission.found(done.bytes()))
         })
     }
 
@@ -149,14 +179,9 @@ impl KvHandler for NodeService {
     ) -> BoxFuture<'a, Result<ScanPage, Failure>> {
         Box::pin(async move {
             let (request, entry) = self.guard.permit(caller, request)?;
-            let tracked = self.coordinator.track_scan(&request, request.permit());
-            let result = match self.coordinator.admission.admit(0) {
-                Ok(_admitted) => tracked.trace.follow(pin!(self.coordinator.scan_page(request))).await,
-                Err(failure) => Err(failure),
-            };
-            tracked.finish(&result);
-            entry.finish(&result);
-            result
+            let node = &self.coordinator;
+            let tracked = node.track_scan(&request, request.permit());
+            serve(tracked, [entry], node.admission.admit(0), pin!(node.scan_page(request))).await.result
         })
     }
 
@@ -183,25 +208,7 @@ impl KvHandler for NodeService {
         caller: &'a Caller,
         request: Valid<TransactRequest>,
     ) -> BoxFuture<'a, Result<TransactDone, Failure>> {
-        Box::pin(async move {
-            let (mut request, entries) = self.guard.permit_all(caller, request)?;
-            let coordinator = &self.coordinator;
-            let tracked = coordinator.track_transaction(
-                Verb::Put,
-                &request.actions[0].target,
-                request.timeout,
-                request.permit(),
-            );
-            let result = match coordinator.admission.admit_many(request.actions.len(), request.bytes()) {
-                Ok(_admitted) => {
-                    coordinator.admission.wait_out_pause(request.timeout_mut()).await;
-                    coordinator.transact(request).await
-                }
-                Err(failure) => Err(failure),
-            };
-            tracked.finish(&result);
-            Entry::finish_all(entries, result)
-        })
+        self.transact_held(caller, request, None)
     }
 
     fn transact_get<'a>(
@@ -209,27 +216,12 @@ impl KvHandler for NodeService {
         caller: &'a Caller,
         request: Valid<TransactGetRequest>,
     ) -> BoxFuture<'a, Result<Vec<Register>, Failure>> {
-        Box::pin(async move {
-            let (request, entries) = self.guard.permit_all(caller, request)?;
-            let Coordinator { admission, .. } = &*self.coordinator;
-            let tracked = self.coordinator.track_transaction(
-                Verb::Get,
-                &request.keys[0],
-                request.timeout,
-                request.permit(),
-            );
-            let keys = request.keys.len();
-            let result =
-                match admission.admit_many(keys, (keys * admission.usual_get()).min(BATCH_ANSWER_BYTES)) {
-                    Ok(_admitted) => self.coordinator.transact_get(request).await,
-                    Err(failure) => Err(failure),
-                };
-            for register in result.iter().flatten() {
-                admission.found(register.bytes());
-            }
-            tracked.finish(&result);
-            Entry::finish_all(entries, result)
-        })
+        Box::pin(self.serve_keys(
+            caller,
+            request,
+            |request| self.coordinator.transact_get(request),
+            |found| found,
+        ))
     }
 
     fn hold(&self, bytes: usize, must: bool) -> Result<HeldAnswer, Failure> {
@@ -242,6 +234,42 @@ impl KvHandler for NodeService {
 }
 
 impl RedisHandler for NodeService {
+    fn hold_keys<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactGetRequest>,
+    ) -> BoxFuture<'a, Result<HeldValues, Failure>> {
+        Box::pin(self.serve_keys(
+            caller,
+            request,
+            |request| self.coordinator.hold_keys(request),
+            |found| &found.0,
+        ))
+    }
+
+    fn transact_held<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<TransactRequest>,
+        held: Option<HeldKeys>,
+    ) -> BoxFuture<'a, Result<TransactDone, Failure>> {
+        Box::pin(async move {
+            let (mut request, entries) = self.guard.permit_all(caller, request)?;
+            let node = &self.coordinator;
+            let tracked = node.track_transaction(
+                Verb::Put,
+                &request.actions[0].target,
+                request.timeout,
+                request.permit(),
+            );
+            let admitted = node.admission.admit_many(request.actions.len(), request.bytes());
+            if admitted.is_ok() {
+                node.admission.wait_out_pause(request.timeout_mut()).await;
+            }
+            serve(tracked, entries, admitted, pin!(node.transact(request, held))).await.result
+        })
+    }
+
     fn redis_nodes(&self) -> Vec<(NodeId, String)> {
         let map = self.maps.current();
         let others = map

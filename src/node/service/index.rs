@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::clients::NodeService;
+use super::clients::{NodeService, serve};
 use super::peers::Peers;
 use crate::api::index::{IndexView, QueryPage, QueryRequest};
 use crate::api::valid::Valid;
@@ -89,13 +89,8 @@ impl IndexHandler for NodeService {
             let tracked = node.track_query(&request, request.permit());
             let usual = node.admission.usual_get();
             // The machine runs no more gets at once than fill a page.
-            let result = match node.admission.admit((QUERY_GETS * usual).min(SCAN_PAGE_BYTES + usual)) {
-                Ok(_admitted) => tracked.trace.follow(pin!(node.query_page(request))).await,
-                Err(failure) => Err(failure),
-            };
-            tracked.finish(&result);
-            entry.finish(&result);
-            result
+            let admitted = node.admission.admit((QUERY_GETS * usual).min(SCAN_PAGE_BYTES + usual));
+            serve(tracked, [entry], admitted, pin!(node.query_page(request))).await.result
         })
     }
 

@@ -1,14 +1,14 @@
 //! Carries out a group of jobs, one after the other, and keeps their results until they may be passed on.
 //!
-//! Each job reads, merges and writes before the next one begins. So two writes to one key can't overwrite each other. Offers that follow
-//! each other and have nothing in common are carried out as one job (`offer_batch.rs`).
+//! Each job reads, merges and writes before the next one begins. So two writes to one key can't overwrite each other. Votes that follow
+//! each other and have nothing in common are carried out as one job (`vote_batch.rs`).
 
 use std::sync::atomic::Ordering;
 
 use super::attempt;
 use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
-use super::offer_batch::OfferBatch;
 use super::syncs::FailsOnPanic;
+use super::vote_batch::VoteBatch;
 use super::writer::Writer;
 use crate::types::error::Cause;
 use crate::types::time::Mono;
@@ -93,33 +93,44 @@ impl Writer {
     fn run_jobs(&self, jobs: &mut Vec<Job>, group: &mut Group) {
         // The map is read after the jobs were taken, see invariant 5 of the writer.
         let map = self.map.borrow().clone();
-        let mut offers = OfferBatch::for_jobs(jobs.len());
+        let mut votes = VoteBatch::for_jobs(jobs);
         let mut remaining = Vec::new();
         for job in jobs.drain(..) {
             if let Some(id) = dropped_keyspace(&job, &map) {
                 refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped")));
                 continue;
             }
-            if !matches!(&job, Job::Offer(write, _) if offers.has_room_for(write)) {
-                self.answer_offers(&mut offers, group);
+            if !votes.has_room_for(&job) {
+                self.answer_votes(&mut votes, group);
             }
-            match job {
-                job if attempt::has_failed() => remaining.push(job),
-                Job::Offer(write, to) => offers.push(write, to),
-                job => {
-                    let _in_order = self.order.lock();
-                    remaining.extend(self.run_job(job, &mut offers, group));
-                }
+            if attempt::has_failed() {
+                remaining.push(job);
+                continue;
             }
+            let is_vote = matches!(job, Job::Offer(..) | Job::Accept(..));
+            let _in_order = (!is_vote).then(|| self.order.lock());
+            remaining.extend(self.run_job(job, &mut votes, group));
         }
-        self.answer_offers(&mut offers, group);
-        jobs.extend(offers.into_jobs().chain(remaining));
+        self.answer_votes(&mut votes, group);
+        jobs.extend(votes.into_jobs().chain(remaining));
     }
 
-    /// Carries out one job. An offer is only added to `offers`. Returns the job if its attempt has failed.
-    fn run_job(&self, job: Job, offers: &mut OfferBatch, group: &mut Group) -> Option<Job> {
+    /// Gives the votes, and empties the batch. `group` keeps the answers until they may be sent, which for most is after the sync.
+    /// Errors are sent at once. If an attempt fails, the votes that it has not given stay in the batch.
+    pub(super) fn answer_votes(&self, batch: &mut VoteBatch, group: &mut Group) {
+        if let Some(answers) = batch.decide_offers(|writes| self.vote(writes)) {
+            group.add_offer_answers(answers);
+        }
+        for (result, done) in batch.decide_versions(|votes| self.accept(votes)).into_iter().flatten() {
+            group.add(result, done);
+        }
+    }
+
+    /// Carries out one job. A vote is only added to `votes`. Returns the job if its attempt has failed.
+    fn run_job(&self, job: Job, votes: &mut VoteBatch, group: &mut Group) -> Option<Job> {
         match job {
-            Job::Offer(write, to) => offers.push(write, to),
+            Job::Offer(write, to) => votes.add_offer(write, to),
+            Job::Accept(vote, done) => votes.add_version(vote, done),
             Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => done(Err(Cause::NotBegun)),
             Job::Mint(write, on_made, done) => {
                 let minted = self.mint(&write);
@@ -137,10 +148,6 @@ impl Writer {
             Job::Apply(incoming, done) => match self.apply(&incoming) {
                 _ if attempt::has_failed() => return Some(Job::Apply(incoming, done)),
                 applied => group.add(applied, done),
-            },
-            Job::Accept(vote, done) => match self.accept(&vote) {
-                _ if attempt::has_failed() => return Some(Job::Accept(vote, done)),
-                accepted => group.add(accepted, done),
             },
             Job::Write(batch, done) => match self.write_own_state(&batch) {
                 _ if attempt::has_failed() => return Some(Job::Write(batch, done)),
@@ -164,9 +171,7 @@ impl Writer {
                 let checked = self.copies.lock().check(condition);
                 match checked {
                     Ok(()) => {
-                        return self
-                            .run_job(*job, offers, group)
-                            .map(|job| Job::If(condition, Box::new(job)));
+                        return self.run_job(*job, votes, group).map(|job| Job::If(condition, Box::new(job)));
                     }
                     Err(refusal) => refuse(*job, copy_cause(refusal)),
                 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::antientropy::forest::Health;
 use crate::feed::entry::{Gap, Pointer};
@@ -13,10 +14,11 @@ use crate::mailbox::Mailbox;
 use crate::quorum::cas::messages::Response;
 use crate::quorum::consent::{self, FirmConsents};
 use crate::replica::apply::ApplyOutcome;
+use crate::replica::held_keys::HeldKeys;
 use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::partition_copies::{Condition, PartitionCopies};
-use crate::replica::promises::Promises;
+use crate::replica::promises::{KeyHash, Promises};
 use crate::replica::requests::{Fingerprint, RememberedRequest};
 use crate::replica::sealed::SealedVersion;
 use crate::ring::layout::ClusterMap;
@@ -221,10 +223,21 @@ impl VoteTo {
     }
 }
 
+/// What a node has in memory as a replica of `cas` keys, and what its votes change.
+pub struct Voter {
+    pub promises: Arc<Mutex<Promises>>,
+    pub held: Mutex<HeldKeys>,
+    /// Wakes the job that ends overdue holds.
+    pub has_holds: Notify,
+}
+
 /// A version for which a coordinator asks this node's vote.
 pub struct Vote {
-    pub promises: Arc<Mutex<Promises>>,
+    pub voter: Arc<Voter>,
     pub storage_key: Vec<u8>,
+    pub hash: KeyHash,
+    /// The job fails as [`Job::If`] does, unless this node counts as an owner of this tree in the version's epoch.
+    pub tree: TreeId,
     pub version: Arc<CasVersion>,
     /// The version, encoded as a record.
     pub bytes: Bytes,

@@ -4,8 +4,8 @@
 //! 1. Any part of the node hands a [`Job`] to the [`Committer`], for example "make a new version" or "merge
 //!    this record". The job waits in the queue of the *shard* that has its partition (`queues.rs`).
 //! 2. The shard takes all jobs that wait, as one *group* ([`shard`]), and carries them out one after the other (`group.rs`).
-//!    [`writer`] has the invariants. `offer_votes.rs` stores strict `lww` puts, [`versions`] makes other new versions, and [`votes`]
-//!    stores those of `cas` keyspaces. `copies.rs` merges the records of other nodes.
+//!    [`writer`] has the invariants. `offer_votes.rs` decides on strict `lww` puts, and [`votes`] on the versions of `cas` keys. Both work in
+//!    batches (`vote_batch.rs`), which `prepared.rs` writes. [`versions`] makes other new versions, and `copies.rs` merges the records of other nodes.
 //! 3. A group that must wait for the disk, or that changes the state of the whole node, runs on the *commit thread* instead, while no
 //!    shard writes (`commit_thread.rs`). There `prefetch.rs` first reads the old records.
 //! 4. The *log thread* syncs all groups that are written (`syncs.rs`), and then their jobs are acknowledged. So many small writes share
@@ -29,6 +29,7 @@
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`blind`] corrects the Merkle trees after writes that have read nothing.
 //! - [`disks`] knows which disks are full, and `reserve` bounds what is stored on a full one.
+//! - [`clock_bound`] keeps the stored bound of the clock ahead while this node coordinates puts.
 //! - [`flusher`] moves writes from the commit log to the storage engine.
 //! - [`compactor`] frees the disk space of deleted data.
 //! - [`interval`] syncs every 200 ms if writes are acknowledged before they are synced.
@@ -40,6 +41,7 @@
 
 mod attempt;
 pub mod blind;
+pub mod clock_bound;
 mod commit_thread;
 pub mod compactor;
 mod copies;
@@ -54,7 +56,6 @@ pub mod interval;
 pub mod job;
 pub mod journal;
 pub mod lost;
-mod offer_batch;
 mod offer_votes;
 pub mod offers;
 pub mod open_puts;
@@ -63,6 +64,7 @@ mod page_table;
 pub mod partition_copies;
 mod prefetch;
 mod prefetched;
+mod prepared;
 mod purge;
 mod queues;
 mod readers;
@@ -78,6 +80,7 @@ mod syncs;
 pub mod trees;
 mod unsynced;
 pub mod versions;
+mod vote_batch;
 pub mod votes;
 pub mod warm_up;
 pub mod writer;
@@ -86,7 +89,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use self::commit_thread::CommitThread;
 use self::job::{Done, Incoming, Job, Purge, check};
@@ -123,6 +126,8 @@ pub struct Committer {
     storage: Arc<dyn Storage>,
     /// The puts that this node coordinates.
     pub open_puts: Arc<OpenPuts>,
+    /// Is notified for each put that needs the stored bound of the clock.
+    needs_bound: Arc<Notify>,
 }
 
 impl Committer {
@@ -145,7 +150,14 @@ impl Committer {
         for queue in queue_of_each {
             tasks.spawn("shard", gathering(shard.clone().run(queue)));
         }
-        Ok(Committer { writer, queues: Arc::new(queues), readers, storage, open_puts: Arc::default() })
+        Ok(Committer {
+            writer,
+            queues: Arc::new(queues),
+            readers,
+            storage,
+            open_puts: Arc::default(),
+            needs_bound: Arc::default(),
+        })
     }
 
     /// The state that writes share with readers.

@@ -1,4 +1,4 @@
-//! Votes on a batch of offers (`offer_batch.rs`), and stores their versions. `src/quorum/consent.rs` decides; this file collects what
+//! Votes on a batch of offers (`vote_batch.rs`), and stores their versions. `src/quorum/consent.rs` decides; this file collects what
 //! that needs, and writes what it says. The coordinator's own copy votes here like any other.
 //!
 //! A shard first looks up what it knows about all offers, and decides all votes. It then writes their results to the storage
@@ -8,31 +8,24 @@
 //! Invariants:
 //! 1. A vote leaves the node only when the stored bound of the clock is above the stamp of the offer.
 //! 2. A version, the outcome that counts its stamp, and the end of its firm consents are written in one batch.
-//! 3. An offer never fails because another one is refused. A refused batch leaves no trace, so its offers are then tried one by one.
 //!
 //! Caveat: if a client uses one request id for two keys at the same time, and they have different shards, that is not noticed.
 
-use std::slice;
-
-use super::attempt;
 use super::blind::Blind;
 use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::group::Group;
 use super::job::{OfferedWrite, VoteTo};
-use super::offer_batch::OfferBatch;
+use super::prepared::Prepared;
 use super::writer::{Writer, load_cause, storage_cause};
 use crate::antientropy::debts::Debt;
 use crate::quorum::consent::{Answer, Kind, Known, Standing};
 use crate::replica::request_memory::Location;
-use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
 use crate::replica::stored::Previous;
 use crate::replica::{open_offers, stored};
-use crate::storage::Batch;
 use crate::types::error::Cause;
 use crate::types::limits::RETRY_DELAY;
 use crate::types::policy::Durability;
-use crate::version::fingerprint::HashedChange;
 use crate::version::record::{LwwOrder, Record};
 
 /// The answer to an offer.
@@ -67,44 +60,12 @@ struct StoredVersion {
 
 /// What the votes of a batch will change.
 struct Changes<'a> {
-    batch: Batch,
-    /// The records that `batch` replaces, by their storage keys.
-    records: Vec<(&'a [u8], HashedChange)>,
-    /// One for each of these records that is written blindly.
-    debts: Vec<Debt>,
-    /// The request ids and stamps that this node must remember from now on. They are not in `batch` yet.
-    outcomes: Vec<RememberedRequest>,
+    prepared: Prepared<'a>,
     /// The open consents that differ after the votes.
     consents: Vec<(&'a OfferedWrite, Known)>,
 }
 
 impl Writer {
-    /// Votes on the offers, and empties the batch. `group` keeps the answers until they may be sent, which for most is after the sync.
-    /// Errors are sent at once. If an attempt fails, the batch stays as it is.
-    pub(super) fn answer_offers(&self, offers: &mut OfferBatch, group: &mut Group) {
-        let OfferBatch { writes, receivers, .. } = offers;
-        if writes.is_empty() || attempt::has_failed() {
-            return;
-        }
-        match self.vote(writes) {
-            Ok(votes) => add_answers(votes.into_iter().zip(receivers.drain(..)), group),
-            Err(_) if attempt::has_failed() => return,
-            Err(cause) if writes.len() == 1 || matches!(cause, Cause::InDoubt(_)) => {
-                receivers.drain(..).for_each(|to| to.send(Err(cause.clone())));
-            }
-            Err(_) if attempt::needs_commit_thread().is_err() => return,
-            Err(_) => {
-                for (write, to) in writes.iter().zip(receivers.drain(..)) {
-                    match self.vote(slice::from_ref(write)) {
-                        Ok(votes) => add_answers(votes.into_iter().zip([to]), group),
-                        Err(cause) => to.send(Err(cause)),
-                    }
-                }
-            }
-        }
-        offers.clear();
-    }
-
     /// Looks up the facts of offers whose request ids are claimed. No lock is held while another one is taken.
     fn look_up(&self, writes: &[OfferedWrite], claimed: Vec<Known>) -> Result<Vec<Facts>, Cause> {
         // The clock is read after the claim. Before the claim another thread can still consent to a greater stamp, and the clock
@@ -139,26 +100,16 @@ impl Writer {
 
     fn vote_on_claimed(&self, writes: &[OfferedWrite], claimed: Vec<Known>) -> Result<Vec<Voted>, Cause> {
         let facts = self.look_up(writes, claimed)?;
-        let mut changes = Changes {
-            batch: Batch { writes: Vec::with_capacity(writes.len() + 1) },
-            records: Vec::with_capacity(writes.len()),
-            debts: Vec::new(),
-            outcomes: Vec::with_capacity(writes.len()),
-            consents: Vec::new(),
-        };
+        let prepared =
+            Prepared { outcomes: Vec::with_capacity(writes.len()), ..Prepared::for_records(writes.len()) };
+        let mut changes = Changes { prepared, consents: Vec::new() };
         let mut votes = Vec::with_capacity(writes.len());
         for (write, facts) in writes.iter().zip(facts) {
             votes.push(self.decide(write, facts, &mut changes)?);
         }
 
-        let Changes { mut batch, records, debts, outcomes, consents } = changes;
-        let _in_order = self.order.lock();
-        if !outcomes.is_empty() {
-            self.remember(&outcomes, Testimony::Sure, &mut batch);
-        }
-        if !batch.is_empty() {
-            self.write_records(&records, debts, &mut batch)?;
-        }
+        let Changes { prepared, consents } = changes;
+        let _in_order = self.write_prepared(prepared)?;
         if !consents.is_empty() {
             let mut offers = self.offers.lock();
             let now = self.clock.mono();
@@ -204,21 +155,21 @@ impl Writer {
             self.hidden_keys.add(storage_key);
         }
 
-        let writes_before = changes.batch.writes.len();
+        let writes_before = changes.prepared.batch.writes.len();
         if let Some(version) = version
             && vote.has_stored
-            && let Some(change) = version.replace_older(storage_key, record, &mut changes.batch)
+            && let Some(change) = version.replace_older(storage_key, record, &mut changes.prepared.batch)
         {
-            changes.records.push((storage_key, change));
-            changes.debts.extend(debt);
+            changes.prepared.records.push((storage_key, change));
+            changes.prepared.debts.extend(debt);
         }
         let newly_counted = known.counted.filter(|_| known.counted != before.counted);
         if let Some(stamp) = newly_counted {
             let outcome = WriteOutcome { fingerprint: Some(*fingerprint), stamp, dot: None };
-            changes.outcomes.push(RememberedRequest { id: *id, outcome });
+            changes.prepared.outcomes.push(RememberedRequest { id: *id, outcome });
         }
         if known.firm != before.firm {
-            open_offers::store(*id, *tree, &known, &mut changes.batch);
+            open_offers::store(*id, *tree, &known, &mut changes.prepared.batch);
             if self.durability == Durability::Always {
                 self.unsynced.lock().add([&storage_key[..]]);
             }
@@ -226,7 +177,7 @@ impl Writer {
         if (known.quick, &known.firm, &known.given) != (before.quick, &before.firm, &before.given) {
             changes.consents.push((write, known));
         }
-        let has_writes = newly_counted.is_some() || changes.batch.writes.len() > writes_before;
+        let has_writes = newly_counted.is_some() || changes.prepared.batch.writes.len() > writes_before;
         // A counted stamp may have been written by a group that is not synced yet.
         let is_in_memory = offer.kind == Kind::Quick && !has_writes && vote.counted.is_none();
         Ok(Voted {
@@ -288,23 +239,28 @@ impl Writer {
     }
 }
 
-/// Lets each answer leave with the early results of the group, or after its sync.
-fn add_answers(answers: impl ExactSizeIterator<Item = (Voted, VoteTo)>, group: &mut Group) {
-    let mut early = Vec::new();
-    let mut waiting = Vec::with_capacity(answers.len());
-    for (Voted { answer, must_wait }, to) in answers {
-        if must_wait {
-            waiting.push((answer, to));
-        } else {
-            early.push((answer, to));
+impl Group {
+    /// Lets each answer leave with the early results of the group, or after its sync. A failure is reported at once.
+    pub(super) fn add_offer_answers(
+        &mut self,
+        answers: impl Iterator<Item = (Result<Voted, Cause>, VoteTo)>,
+    ) {
+        let mut early = Vec::new();
+        let mut waiting = Vec::with_capacity(answers.size_hint().0);
+        for (voted, to) in answers {
+            match voted {
+                Ok(Voted { answer, must_wait: true }) => waiting.push((answer, to)),
+                Ok(Voted { answer, must_wait: false }) => early.push((answer, to)),
+                Err(cause) => to.send(Err(cause)),
+            }
         }
-    }
-    if !early.is_empty() {
-        group.early.add(move || early.into_iter().for_each(|(answer, to)| to.send(Ok(answer))));
-    }
-    group.waiting.push(Box::new(move |synced| {
-        for (answer, to) in waiting {
-            to.send(synced.clone().map(|()| answer));
+        if !early.is_empty() {
+            self.early.add(move || early.into_iter().for_each(|(answer, to)| to.send(Ok(answer))));
         }
-    }));
+        self.waiting.push(Box::new(move |synced| {
+            for (answer, to) in waiting {
+                to.send(synced.clone().map(|()| answer));
+            }
+        }));
+    }
 }

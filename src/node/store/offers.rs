@@ -84,6 +84,7 @@ impl Committer {
     /// while this node still syncs other writes. Returns `None` if a job must decide.
     pub fn consent_at_once(&self, write: &OfferedWrite) -> Option<Vote> {
         let writer = self.writer();
+        self.needs_bound.notify_one();
         let is_quick = write.offer.kind == Kind::Quick && write.version.is_none();
         if !is_quick || !writer.is_within_bound(write.offer.stamp) || self.has_failed() {
             return None;

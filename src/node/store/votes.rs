@@ -3,21 +3,49 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::Committer;
-use super::job::{Job, Vote};
+use super::job::{Job, Vote, copy_cause};
+use super::prepared::Prepared;
 use super::reserve::Share;
 use super::writer::{Writer, load_cause};
 use crate::quorum::cas::messages::Response;
+use crate::replica::held_keys::Pointer;
 use crate::replica::mint::put_number;
-use crate::replica::promises::{KeyHash, Promises};
+use crate::replica::partition_copies::Condition;
+use crate::replica::promises::Promises;
 use crate::replica::stored::{self, LoadError};
 use crate::storage::{Batch, StorageError, schema};
 use crate::types::error::Cause;
 use crate::types::policy::Durability;
-use crate::version::cas::version::{BallotNumber, CasVersion};
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use crate::version::fingerprint::HashedChange;
 use crate::version::record::{Change, Record};
+
+/// What a vote changes, unless a promise forbids it.
+struct Judged {
+    /// The ballot of the record that it replaces.
+    stored: Option<CasBallot>,
+    change: HashedChange,
+    share: Option<Share>,
+    ended_hold: Option<Pointer>,
+    hold: Option<Pointer>,
+}
+
+impl Judged {
+    fn add_to<'a>(&self, prepared: &mut Prepared<'a>, Vote { storage_key, bytes, .. }: &'a Vote) {
+        prepared.batch.put(storage_key.clone(), stored::encode(storage_key, None, bytes));
+        prepared.records.push((storage_key, self.change));
+        if let Some(pointer) = &self.ended_hold {
+            prepared.batch.delete(pointer.key());
+        }
+        if let Some(pointer) = &self.hold {
+            prepared.batch.put(pointer.key(), Bytes::new());
+        }
+    }
+}
 
 impl Committer {
     /// Fails as [`Cause::DiskFull`] if this node would refuse a value of this size.
@@ -68,8 +96,42 @@ impl Writer {
         self.write(&batch).map(|()| Some(bound))
     }
 
-    pub(super) fn accept(&self, vote: &Vote) -> Result<Response, Cause> {
-        let Vote { promises, storage_key, version, bytes } = vote;
+    /// Votes on versions of different keys, or on none of them.
+    pub(super) fn accept(&self, votes: &[Vote]) -> Result<Vec<Response>, Cause> {
+        let judged: Vec<Judged> =
+            votes.iter().map(|vote| self.judge(vote, votes.len() > 1)).collect::<Result<_, _>>()?;
+        let mut prepared = Prepared::for_records(votes.len());
+        let mut responses = Vec::with_capacity(votes.len());
+        let mut accepted = Vec::with_capacity(votes.len());
+        for (vote, judged) in votes.iter().zip(judged) {
+            let begun =
+                vote.voter.promises.lock().begin_accept(vote.hash, vote.version.ballot, judged.stored);
+            responses.push(begun.map_or_else(Response::Outbid, |()| Response::Accepted));
+            if begun.is_ok() {
+                self.force_sync(&vote.storage_key);
+                judged.add_to(&mut prepared, vote);
+                accepted.push((vote, judged));
+            }
+        }
+        let written = self.write_prepared(prepared).map(drop);
+        for (vote, judged) in accepted {
+            vote.voter.promises.lock().end_accept(vote.hash, written.is_ok().then_some(vote.version.ballot));
+            if written.is_ok() {
+                self.note_accepted(vote, judged);
+            }
+        }
+        match written {
+            Ok(()) => Ok(responses),
+            // Not even the reserve is left. The coordinator must learn that, because it may find a way without a write.
+            Err(Cause::Storage(_)) if self.check_room(0).is_err() => Err(self.disk_full()),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    /// Reads the record that a version replaces, and checks everything but the promises.
+    fn judge(&self, vote: &Vote, is_in_company: bool) -> Result<Judged, Cause> {
+        let Vote { storage_key, tree, version, bytes, .. } = vote;
+        self.copies.lock().check(Condition::Counts(*tree, version.ballot.epoch)).map_err(copy_cause)?;
         // The promise has just read this record, or the last vote has written it. So it is in a cache.
         let old = stored::load(&*self.storage, storage_key).map_err(|error| {
             if let LoadError::Damaged(_) = error {
@@ -83,32 +145,38 @@ impl Writer {
         if grows && let Err(full) = self.check_room(bytes.len()) {
             share = self.share_for(storage_key, version);
             self.check_reserve(share.ok_or(full)?)?;
+            // The check has not counted the other votes of the batch, so this one must be tried alone.
+            if is_in_company {
+                return Err(self.disk_full());
+            }
         }
         let stored =
             old.as_ref().map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
         let record = Record::Cas(version.clone());
         let before = old.as_ref().map(Record::digest);
         let change = Change { before, after: Some(record.digest()), dead_since: record.dead_since() };
-        let mut batch = Batch::new();
-        batch.put(storage_key.clone(), stored::encode(storage_key, None, bytes));
+        let pointer = |version: &CasVersion| Pointer::of(storage_key, &version.register.holder()?);
+        let (old_hold, new_hold) = (stored.and_then(|stored| pointer(stored)), pointer(version));
+        Ok(Judged {
+            stored: stored.map(|stored| stored.ballot),
+            change: HashedChange::of(storage_key, change),
+            share,
+            ended_hold: old_hold.filter(|old| Some(old) != new_hold.as_ref()),
+            hold: new_hold,
+        })
+    }
 
-        let key = KeyHash::of(storage_key);
-        if let Err(greatest) =
-            promises.lock().begin_accept(key, version.ballot, stored.map(|stored| stored.ballot))
-        {
-            return Ok(Response::Outbid(greatest));
+    fn note_accepted(&self, vote: &Vote, Judged { share, ended_hold, hold, .. }: Judged) {
+        if let Some(share) = share {
+            self.disks.reserve.count(share, vote.bytes.len());
         }
-        self.force_sync(storage_key);
-        let written = self.write_record(storage_key, &mut batch, Some(change));
-        promises.lock().end_accept(written.is_ok().then_some(version.ballot));
-        if let (Ok(()), Some(share)) = (&written, share) {
-            self.disks.reserve.count(share, bytes.len());
+        if let Some(pointer) = ended_hold {
+            vote.voter.held.lock().0.remove(&pointer);
         }
-        match written {
-            Ok(()) => Ok(Response::Accepted),
-            // Not even the reserve is left. The coordinator must learn that, because it may find a way without a write.
-            Err(Cause::Storage(_)) if self.check_room(0).is_err() => Err(self.disk_full()),
-            Err(cause) => Err(cause),
+        if let Some(pointer) = hold {
+            let run_by = vote.version.register.holder().and_then(|holder| holder.run_by);
+            vote.voter.held.lock().add(self.clock.mono(), pointer, run_by);
+            vote.voter.has_holds.notify_one();
         }
     }
 

@@ -1,7 +1,7 @@
 //! The state that all writes of a node share, and the way from a job to the storage. No other code writes to the storage of a node.
 //!
 //! Shards and the commit thread carry out their groups of jobs here (`group.rs`). The keys of a partition belong to one shard, so
-//! offers read their records and decide in parallel, and hold [`Writer::order`] only to write. Each other job holds it from start to end.
+//! votes read their records and decide in parallel, and hold [`Writer::order`] only to write. Each other job holds it from start to end.
 //!
 //! Invariants:
 //! 1. With `durability = "always"` nothing is acknowledged before it is synced. If a reader finds a key that
@@ -92,7 +92,7 @@ pub struct Parts {
 pub struct Writer {
     pub(super) storage: Arc<dyn Storage>,
     /// Packs of request ids, entries of journals, marks of trees and bounds of the clock must reach the log in the order in which they
-    /// are made. Promises and claims of request ids also expect one job at a time, unless it is an offer. This lock is taken before all others.
+    /// are made. Claims of request ids also expect one job at a time, unless it is an offer. This lock is taken before all others.
     pub(super) order: Mutex<()>,
     pub(super) minter: Mutex<Minter>,
     pub(super) forest: Mutex<Forest>,

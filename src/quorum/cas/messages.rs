@@ -11,7 +11,7 @@ use crate::types::time::Mono;
 use crate::version::cas::annex::Annex;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Moment;
-use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, VoterTicket};
 
 /// The driver's name for a command, under which the machine answers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +30,32 @@ pub enum Response {
     Accepted,
     /// The ballot is too low. The next one should have a greater number than this.
     Outbid(BallotNumber),
+    /// It has not given a quick vote. The next one needs this ticket. Only level 14 asks for those.
+    Declined(VoterTicket),
+}
+
+/// The condition of a quick vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Terms {
+    /// The last one that the coordinator has heard from this replica.
+    pub ticket: Option<VoterTicket>,
+    /// The ballot of the coordinator's record, on which it has drafted.
+    pub base: Option<CasBallot>,
+}
+
+impl Terms {
+    /// Rules 17 and 19. `promised` is the replica's answer to the ballot of the version, and `ticket` must be read after that.
+    /// Returns the refusal, or `None` if the replica may go on as with any request for a vote.
+    pub fn refusal(&self, promised: Response, ticket: VoterTicket) -> Option<Response> {
+        match promised {
+            _ if self.ticket != Some(ticket) => Some(Response::Declined(ticket)),
+            Response::Promised(found) if found.as_ref().map(|found| found.ballot) <= self.base => None,
+            Response::Outbid(_) => Some(promised),
+            Response::Promised(_) | Response::Accepted | Response::Declined(_) => {
+                Some(Response::Declined(ticket))
+            }
+        }
+    }
 }
 
 /// A ballot that a majority has promised and that is still unused (rule 13). It must go to one machine only.
@@ -55,6 +81,8 @@ pub struct Plan {
     pub voters: Tally,
     /// False if too many voters are known to be full. Then only the writes that need no room take effect (rule 14).
     pub has_room: bool,
+    /// This node, if the round may use quick votes (rule 15).
+    pub quick: Option<NodeId>,
     /// Commands are judged at this time.
     pub moment: Moment,
     /// Chooses the pause if the ballot is outbid.
@@ -85,13 +113,19 @@ pub struct Decision {
     pub ballot: Option<CasBallot>,
 }
 
-/// What the machine asks its driver to do. Peer requests go to all voters of the last plan.
+/// What the machine asks its driver to do. Peer requests go to all voters of the last plan, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Ask for promises.
     Prepare(Poll, CasBallot),
     /// Ask for votes. Each replica keeps the annex, whether or not it votes.
     Accept(Poll, Arc<CasVersion>, Annex),
+    /// Ask only this node for its promise.
+    PrepareOwn(Poll, CasBallot),
+    /// Ask the other replicas for quick votes. The ballot is that of the base.
+    AcceptQuickly(Poll, Arc<CasVersion>, Annex, Option<CasBallot>),
+    /// Ask this node for its vote on the version of the last [`Effect::AcceptQuickly`].
+    AcceptOwn(Poll),
     /// A majority has voted for the last version. Replicas that miss it may get a hint.
     Decided,
     /// Each command gets exactly one. The error says that no majority was found in time, or that none has room.

@@ -1,7 +1,7 @@
 //! Gives each key of a `cas` keyspace one order of writes: Paxos for each key, without a log or a leader (CASPaxos, arXiv
 //! 1802.07000).
 //!
-//! The first home replica that can be reached coordinates. It asks all home replicas to *promise* a new *ballot*, and each answers
+//! Usually the first home replica that can be reached coordinates. It asks all home replicas to *promise* a new *ballot*, and each answers
 //! with its version. The coordinator runs the commands that wait on the newest version of a majority, and sends the result. A replica
 //! that *accepts* it has *voted*. With the votes of a majority on disk, the version is *decided*.
 //!
@@ -35,10 +35,27 @@
 //!     alone, and leaves out the writes that need room. Paxos allows any majority. Otherwise the version stays on the others, and
 //!     each read that meets it must bring it to the full disks. While it knows that the disks are full, it leaves such writes out from the start.
 //!
+//! # Quick votes
+//!
+//! Of three replicas, the coordinator and any other are a majority. So that other replica can finish the first phase itself, and a
+//! write takes one round trip. The coordinator drafts on its own record, the *base*, and sends the version with the base's ballot.
+//!
+//! 15. **Quick votes need one list of three owners, and a coordinator that may vote.** Otherwise the pair is no majority.
+//! 16. **The coordinator first promises the ballot to itself, and then reads the base.** Otherwise it accepts a lower version meanwhile.
+//! 17. **A replica promises the ballot, and votes only if its record is not newer than the base.** If the votes don't suffice, two rounds
+//!     follow with a new ballot. Otherwise a stale base replaces a decided version. A replica that declines also bars the ballot, so a
+//!     version that both have refused does not count as sent in rule 4.
+//! 18. **The coordinator votes only after another replica has.** Any two votes decide. Otherwise its stale version has the greatest ballot.
+//! 19. **The request carries the replica's *ticket*, which changes with each fence and restart.** An old ticket is refused. Otherwise the
+//!     coordinator loses its disk, no fence knows the ballot, and the late request erases a write.
+//!
+//! Any home replica coordinates the write of a quiet key (`src/node/consensus/dispatch.rs`). That saves the way to the first one.
+//!
 //! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
 //!
 //! Caveat: by rules 6 and 11, the first get of a key after a repair or a change of its owners costs a write. In return, none of
 //! the jobs that copy records needs to know this protocol.
 
 pub mod messages;
+mod pending;
 pub mod proposer;

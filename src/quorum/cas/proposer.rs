@@ -12,90 +12,31 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::{CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response};
+use super::messages::{Effect, Event, HeadStart, Plan, Poll, Response};
+use super::pending::{Pass, Pending};
 use crate::machine::Machine;
 use crate::quorum::tally::{Tally, Verdict};
 use crate::types::error::Applied;
 use crate::types::ids::{NodeId, Nodes};
-use crate::types::limits::{CAS_BATCH, CAS_PROMISE_LIFE, CAS_TAKEOVER, HOLD_WAIT, HOLD_WAITERS};
+use crate::types::limits::{CAS_AWAKENING, CAS_BATCH, CAS_PROMISE_LIFE, CAS_TAKEOVER, HOLD_WAITERS};
 use crate::types::time::Mono;
-use crate::version::cas::command::{Command, CommandResult};
+use crate::version::cas::annex::Annex;
 use crate::version::cas::draft::{Draft, Footing};
-use crate::version::cas::holder::Holder;
 use crate::version::cas::program::{Effort, Interpreter};
-use crate::version::cas::receipts::{Obstacle, Outcome, Serial};
+use crate::version::cas::receipts::Outcome;
 use crate::version::cas::version::{CasBallot, CasVersion, Register};
 
 /// The longest pause after the first lost ballot, in microseconds. A rival needs about this long for a round on a fast disk.
 const FIRST_PAUSE_US: u64 = 4_000;
 /// The pause doubles this often, which gives half a second.
 const DOUBLINGS: u32 = 7;
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Pending {
-    id: CommandId,
-    command: Command,
-    deadline: Mono,
-    /// The earliest version that was sent with an effect of this command.
-    sent_in: Option<Serial>,
-    /// By the latest draft.
-    result: Option<CommandResult>,
-    /// Whether the latest draft has left it out, because it needs room (rule 14).
-    lacks_room: bool,
-    /// These two are set once the command has met a hold.
-    parked_behind: Option<Holder>,
-    parked_until: Option<Mono>,
-}
-
-/// The order of the commands in a version. Any order is linearizable, because they are all concurrent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Pass {
-    Releases,
-    Writes,
-    /// They run last, so that they find what the ballot of their decision names. A feed relies on that.
-    Reads,
-}
-
-impl Pending {
-    fn pass(&self) -> Pass {
-        match self.command {
-            Command::Release(_) => Pass::Releases,
-            Command::Write(_) | Command::Hold { .. } => Pass::Writes,
-            Command::Read => Pass::Reads,
-        }
-    }
-
-    fn answer(self, ballot: Option<CasBallot>) -> Effect {
-        let result = self.result.expect("each command of the batch was part of the draft");
-        Effect::Answer(self.id, Ok(Decision { result, ballot }))
-    }
-
-    fn awaited_holder(&self) -> Option<Holder> {
-        match self.result.as_ref()?.outcome {
-            Err(Obstacle::Held(holder)) if self.command.waits() => Some(holder),
-            Ok(_) | Err(_) => None,
-        }
-    }
-
-    fn park(&mut self, now: Mono, holder: Holder) {
-        // The answer must still reach the sender in time.
-        let wait = HOLD_WAIT.min(Duration::from_micros(self.deadline.micros_since(now) / 4));
-        // While the queue moves, the command keeps its place.
-        let is_moving = self.parked_behind.replace(holder) != Some(holder);
-        if self.parked_until.is_none() || (is_moving && wait == HOLD_WAIT) {
-            self.parked_until = Some(now + wait);
-        }
-        // A newer version without its effect is decided.
-        self.sent_in = None;
-    }
-
-    fn failure(&self) -> Effect {
-        Effect::Answer(self.id, Err(if self.sent_in.is_some() { Applied::Maybe } else { Applied::No }))
-    }
-}
+/// How long a round with quick votes waits for the one replica on which it depends. Two rounds can do without that replica.
+const QUICK_PATIENCE: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Phase {
+    /// Only this node was asked (rule 16).
+    PreparingOwn,
     Preparing {
         newest: Option<Arc<CasVersion>>,
         /// Whether all promises so far have shown a vote for `newest`, or all have shown nothing.
@@ -113,11 +54,31 @@ struct Round {
     until: Mono,
     /// The replicas that have no room for its version.
     full: Nodes,
+    /// Set once it has asked for quick votes.
+    quick: Option<QuickVotes>,
+    /// When it stops waiting for the one replica on which it depends.
+    patience_ends: Option<Mono>,
+}
+
+/// What the other two replicas have said.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+struct QuickVotes {
+    has_vote: bool,
+    /// How many will surely never store the version.
+    refusals: u8,
 }
 
 impl Round {
     fn new(plan: Plan, phase: Phase, until: Mono) -> Round {
-        Round { tally: plan.voters.clone(), plan, phase, until, full: Nodes::new() }
+        Round {
+            tally: plan.voters.clone(),
+            plan,
+            phase,
+            until,
+            full: Nodes::new(),
+            quick: None,
+            patience_ends: None,
+        }
     }
 }
 
@@ -140,7 +101,7 @@ pub struct Proposer {
     /// The full replicas to whose version the batch retreats (rule 14). Usually there are none.
     retreat: Nodes,
     interpreter: Interpreter,
-    omits_checksums: bool,
+    has_older_releases: bool,
 }
 
 impl Proposer {
@@ -155,9 +116,9 @@ impl Proposer {
         Proposer { interpreter, ..self }
     }
 
-    /// See [`Draft::omitting_checksums`].
-    pub fn omitting_checksums(self, omits_checksums: bool) -> Proposer {
-        Proposer { omits_checksums, ..self }
+    /// See [`Draft::for_older_releases`].
+    pub fn for_older_releases(self, has_older_releases: bool) -> Proposer {
+        Proposer { has_older_releases, ..self }
     }
 
     /// How long the commands may take that the step for this event runs. Only a step that makes a draft runs any.
@@ -172,6 +133,10 @@ impl Proposer {
             (Event::Begin(_), _) => {
                 self.head_start.as_ref().map_or(Effort::Quick, |head| effort_on(&head.base, CAS_BATCH))
             }
+            (
+                Event::Heard(_, _, Some(Response::Promised(found))),
+                Some(Round { phase: Phase::PreparingOwn, .. }),
+            ) => effort_on(found, self.batch.len()),
             (
                 Event::Heard(_, from, Some(Response::Promised(found))),
                 Some(Round { phase: Phase::Preparing { newest, .. }, tally, .. }),
@@ -216,7 +181,8 @@ impl Proposer {
     pub fn alarm(&self) -> Option<Mono> {
         let deadlines = self.batch.iter().chain(&self.queue).map(|pending| pending.deadline);
         let waits = self.parked.iter().filter_map(|pending| pending.parked_until);
-        deadlines.chain(waits).chain(self.paused_until).min()
+        let patience = self.round.as_ref().and_then(|round| round.patience_ends);
+        deadlines.chain(waits).chain(self.paused_until).chain(patience).min()
     }
 
     /// After this time nobody waits for the replies of this round.
@@ -237,7 +203,10 @@ impl Proposer {
             return self.fail(effects);
         }
         let is_usable = |head: &HeadStart| {
-            head.ballot.epoch == plan.ballot.epoch && head.ballot.number > plan.low_water && now < head.until
+            // Another replica may have coordinated a quiet key since, and quick votes take no longer.
+            let is_outdone = plan.quick.is_some() && is_quiet(&head.base, &plan);
+            let is_valid = head.ballot.epoch == plan.ballot.epoch && head.ballot.number > plan.low_water;
+            is_valid && now < head.until && !is_outdone
         };
         if let Some(head) = self.head_start.take().filter(is_usable) {
             let draft = self.draft(head.base.as_deref(), &plan);
@@ -245,17 +214,64 @@ impl Proposer {
                 let plan = Plan { ballot: head.ballot, ..plan };
                 return self.propose(draft, self.footing(now, true), plan, head.until, effects);
             }
+        } else if plan.quick.is_some() && plan.has_room && self.is_first_try_of_writes() {
+            self.poll.0 += 1;
+            effects.push(Effect::PrepareOwn(self.poll, plan.ballot));
+            let round = Round::new(plan, Phase::PreparingOwn, now + CAS_PROMISE_LIFE);
+            self.round = Some(Round { patience_ends: Some(now + QUICK_PATIENCE), ..round });
+            return;
         }
+        self.prepare(now, plan, effects);
+    }
+
+    fn is_first_try_of_writes(&self) -> bool {
+        let has_write = self.batch.iter().any(|pending| pending.pass() != Pass::Reads);
+        let was_sent = self.batch.iter().any(|pending| pending.sent_in.is_some());
+        has_write && !was_sent && self.losses == 0 && !self.is_retreating()
+    }
+
+    fn prepare(&mut self, now: Mono, plan: Plan, effects: &mut Vec<Effect>) {
         self.poll.0 += 1;
         effects.push(Effect::Prepare(self.poll, plan.ballot));
         let phase = Phase::Preparing { newest: None, is_unanimous: true };
         self.round = Some(Round::new(plan, phase, now + CAS_PROMISE_LIFE));
     }
 
+    /// The ballot has not been sent with a version. So if the draft changes nothing, it can still ask all replicas for promises.
+    fn propose_quickly(
+        &mut self,
+        now: Mono,
+        Round { plan, until, .. }: Round,
+        base: &Option<Arc<CasVersion>>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let draft = self.draft(base.as_deref(), &plan);
+        if !draft.is_changed() {
+            return self.prepare(now, plan, effects);
+        }
+        if is_quiet(base, &plan) {
+            self.takeover_ends = self.takeover_ends.max(now + CAS_AWAKENING);
+        } else {
+            self.note_takeover(now, base, &plan);
+        }
+        let (version, annex) = self.finish(draft, Footing::Undecided, plan.ballot);
+        effects.push(Effect::AcceptQuickly(self.poll, version.clone(), annex, ballot_of(base)));
+        self.round = Some(Round {
+            quick: Some(QuickVotes::default()),
+            ..Round::new(plan, Phase::Accepting(version), until)
+        });
+    }
+
+    fn note_takeover(&mut self, now: Mono, base: &Option<Arc<CasVersion>>, plan: &Plan) {
+        if base.as_ref().is_some_and(|base| !base.receipts.is_made_by(plan.moment.mono.process)) {
+            self.takeover_ends = now + CAS_TAKEOVER;
+        }
+    }
+
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
         let mut draft = Draft::new(base, plan.moment)
             .with_interpreter(self.interpreter)
-            .omitting_checksums(self.omits_checksums);
+            .for_older_releases(self.has_older_releases);
         let mut first_deferred = self.batch.len();
         let must_fit = self.is_retreating() || !plan.has_room;
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
@@ -272,13 +288,15 @@ impl Proposer {
                     Some(draft.run(&pending.command, pending.sent_in))
                 };
                 pending.lacks_room = result.is_none();
-                let Some(result) = result else { continue };
+                let Some(mut result) = result else { continue };
                 // A receipt has only the digest of a long reply. If it matches the previous draft's result, that full reply is kept.
-                let is_known = matches!(result.outcome, Ok(Outcome::Replied(_)))
-                    && pending.result.as_ref().is_some_and(|earlier| earlier.outcome == result.outcome);
-                if !is_known {
-                    pending.result = Some(result);
+                if let Some(earlier) =
+                    pending.result.take().filter(|earlier| earlier.outcome == result.outcome)
+                    && matches!(result.outcome, Ok(Outcome::Replied(_)))
+                {
+                    result.reply = earlier.reply;
                 }
+                pending.result = Some(result);
             }
         }
         let deferred = self.batch.extract_if(first_deferred.., |pending| pending.pass() == Pass::Writes);
@@ -298,32 +316,45 @@ impl Proposer {
 
     fn propose(
         &mut self,
-        mut draft: Draft,
+        draft: Draft,
         footing: Footing,
         plan: Plan,
         until: Mono,
         effects: &mut Vec<Effect>,
     ) {
+        let (version, annex) = self.finish(draft, footing, plan.ballot);
+        effects.push(Effect::Accept(self.poll, version.clone(), annex));
+        self.round = Some(Round::new(plan, Phase::Accepting(version), until));
+    }
+
+    /// Makes the version for the next poll. From here on it counts as sent (rule 4).
+    fn finish(&mut self, mut draft: Draft, footing: Footing, ballot: CasBallot) -> (Arc<CasVersion>, Annex) {
         let annex = draft.split_off_annex(footing);
-        let version = draft.finish(plan.ballot);
+        let version = draft.finish(ballot);
         let serial = version.receipts.serial();
         for pending in &mut self.batch {
             if pending.result.as_ref().is_some_and(|result| result.outcome.is_ok_and(Outcome::has_effect)) {
                 pending.sent_in = Some(pending.sent_in.map_or(serial, |earlier| earlier.min(serial)));
             }
         }
-        let version = Arc::new(version);
         self.poll.0 += 1;
-        effects.push(Effect::Accept(self.poll, version.clone(), annex));
-        self.round = Some(Round::new(plan, Phase::Accepting(version), until));
+        (Arc::new(version), annex)
     }
 
     fn hear(&mut self, now: Mono, from: NodeId, response: Option<Response>, effects: &mut Vec<Effect>) {
         let Some(mut round) = self.round.take() else { return };
+        if round.quick.is_some() && round.plan.quick != Some(from) {
+            return self.hear_quick_vote(now, round, from, response, effects);
+        }
         let ballot = round.plan.ballot;
         match (&mut round.phase, response) {
             // The round does not wait for the others, because one of them may be silent.
-            (_, Some(Response::Outbid(_))) => return self.lose(now, &round),
+            (_, Some(Response::Outbid(_) | Response::Declined(_))) => return self.lose(now, &round),
+            (Phase::PreparingOwn, Some(Response::Promised(base))) if ballot_of(&base) < Some(ballot) => {
+                return self.propose_quickly(now, round, &base, effects);
+            }
+            (Phase::PreparingOwn, Some(_)) => return self.lose(now, &round),
+            (Phase::PreparingOwn, None) => return self.prepare(now, round.plan, effects),
             (Phase::Preparing { .. }, _) if self.is_retreating() && !self.retreat.contains(&from) => {
                 round.tally.fail(from);
             }
@@ -343,6 +374,7 @@ impl Proposer {
         }
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
+            Verdict::Impossible if round.quick.is_some() => self.lose(now, &round),
             Verdict::Impossible if !self.is_retreating() && !round.full.is_empty() => {
                 match round.tally.with_acks_of(&round.full).verdict() {
                     Verdict::Met => self.retreat = round.full,
@@ -355,13 +387,41 @@ impl Proposer {
         }
     }
 
+    /// After one refusal the round goes on, because the other replica may still vote. Or it refuses too, and then nothing was sent.
+    fn hear_quick_vote(
+        &mut self,
+        now: Mono,
+        mut round: Round,
+        from: NodeId,
+        response: Option<Response>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let votes = round.quick.get_or_insert_default();
+        if response == Some(Response::Accepted) {
+            if !std::mem::replace(&mut votes.has_vote, true) {
+                effects.push(Effect::AcceptOwn(self.poll));
+            }
+            round.tally.ack(from);
+        } else {
+            votes.refusals += u8::from(response.is_some());
+            round.tally.fail(from);
+            round.patience_ends.get_or_insert(now + QUICK_PATIENCE);
+        }
+        if votes.refusals == 2 {
+            self.batch.iter_mut().for_each(|pending| pending.sent_in = None);
+        }
+        match round.tally.verdict() {
+            Verdict::Pending => self.round = Some(round),
+            Verdict::Impossible => self.lose(now, &round),
+            Verdict::Met => self.advance(now, round, effects),
+        }
+    }
+
     fn advance(&mut self, now: Mono, Round { plan, phase, until, .. }: Round, effects: &mut Vec<Effect>) {
         let (decided, unused) = match phase {
+            Phase::PreparingOwn => unreachable!("one promise is no majority of three"),
             Phase::Preparing { newest, is_unanimous } => {
-                if newest.as_ref().is_some_and(|newest| !newest.receipts.is_made_by(plan.moment.mono.process))
-                {
-                    self.takeover_ends = now + CAS_TAKEOVER;
-                }
+                self.note_takeover(now, &newest, &plan);
                 let draft = self.draft(newest.as_deref(), &plan);
                 let was_sent = self.batch.iter().any(|pending| pending.sent_in.is_some());
                 // Rules 3 and 4.
@@ -393,9 +453,12 @@ impl Proposer {
         self.losses = 0;
     }
 
-    /// A first ballot that gets no promise was probably just too low. After any other loss there is a rival, which needs time.
+    /// A first ballot that gets no promise or no quick vote was probably just too low, or its base too old. After any other loss there
+    /// is a rival, which needs time.
     fn lose(&mut self, now: Mono, round: &Round) {
-        if self.losses > 0 || matches!(round.phase, Phase::Accepting(_)) {
+        if self.losses > 0
+            || (matches!(round.phase, Phase::Accepting(_)) && round.quick.is_none_or(|votes| votes.has_vote))
+        {
             let longest = FIRST_PAUSE_US << self.losses.min(DOUBLINGS);
             self.paused_until = Some(now + Duration::from_micros(round.plan.random % longest));
         }
@@ -420,11 +483,20 @@ impl Proposer {
             self.round = None;
             self.retreat.clear();
         }
+        match self.round.take_if(|round| round.patience_ends.is_some_and(|end| end <= now)) {
+            Some(Round { plan, phase: Phase::PreparingOwn, .. }) => self.prepare(now, plan, effects),
+            Some(round) => self.lose(now, &round),
+            None => {}
+        }
     }
 }
 
 fn ballot_of(version: &Option<Arc<CasVersion>>) -> Option<CasBallot> {
     version.as_ref().map(|version| version.ballot)
+}
+
+fn is_quiet(version: &Option<Arc<CasVersion>>, plan: &Plan) -> bool {
+    version.as_ref().is_none_or(|version| version.register.is_quiet(plan.moment.stamp.wall()))
 }
 
 impl Machine for Proposer {
@@ -433,18 +505,7 @@ impl Machine for Proposer {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Submit(id, command, deadline) => {
-                self.queue.push_back(Pending {
-                    id,
-                    command,
-                    deadline,
-                    sent_in: None,
-                    result: None,
-                    lacks_room: false,
-                    parked_behind: None,
-                    parked_until: None,
-                });
-            }
+            Event::Submit(id, command, deadline) => self.queue.push_back(Pending::new(id, command, deadline)),
             Event::Begin(plan) => self.begin(now, plan, effects),
             Event::Heard(poll, from, response) if poll == self.poll => {
                 self.hear(now, from, response, effects)

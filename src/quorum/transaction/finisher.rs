@@ -1,4 +1,4 @@
-//! Ends what the runner of a transaction has left: one hold that a request has met, or all holds and the record.
+//! Ends what the runner of a transaction has left: one hold that was met, or all holds of an opened record and that record.
 //!
 //! Its first event is the result of a [`Call::Read`]. Each event has exactly one effect. If a call fails, the driver drops the machine.
 
@@ -6,27 +6,68 @@ use std::time::Duration;
 
 use super::ledger::{Call, CallResult, Participant, Recorded, State};
 use crate::machine::Machine;
-use crate::types::ids::Nodes;
+use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::HOLD_PATIENCE;
 use crate::types::time::{Mono, WallMs};
-use crate::version::cas::holder::{AttemptId, Holder, Release, Token};
+use crate::version::cas::holder::{AttemptId, Holder, Release, RunBy, Token};
 
-/// A hold that a request has met.
+/// A hold that a request or a job has met.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct MetHold {
     pub key: Participant,
-    pub attempt: AttemptId,
-    /// A read never aborts an attempt, because it can use the old value.
-    pub is_read: bool,
+    pub holder: Holder,
+    /// False for a read, which can use the old value.
+    pub may_abort: bool,
     pub now: WallMs,
-    /// The nodes that don't answer. Their attempts are aborted at once.
+    /// The nodes that don't answer, or have restarted since this hold. Their attempts are aborted at once.
     pub away: Nodes,
+}
+
+impl MetHold {
+    fn is_overdue(&self, runner: NodeId, began: WallMs) -> bool {
+        // A runner whose clock is ahead must not block the key for longer.
+        let age = Duration::from_millis(self.now.0.abs_diff(began.0));
+        self.may_abort && (age >= HOLD_PATIENCE || self.away.contains(&runner))
+    }
+
+    fn release(&self, release: Release) -> Effect {
+        Effect::Call(Call::Release(vec![self.key.clone()], release))
+    }
+
+    /// Rule 1.
+    fn free(&self, run_by: RunBy, found: Option<Recorded>) -> Effect {
+        let Holder { token, attempt, .. } = self.holder;
+        match found {
+            Some(Recorded { entry, .. }) if entry.decides(attempt) || entry.bans.contains(&attempt) => {
+                let committed = entry.unreleased(token).filter(|_| entry.attempt == attempt);
+                self.release(committed.map_or(Release::dropping(self.holder), |(_, release)| release))
+            }
+            _ if !self.is_overdue(run_by.node, run_by.began) => Effect::End(Ending::Uncommitted),
+            Some(found) => Effect::Call(found.ban(attempt)),
+            None => Effect::Call(Call::first_ban(attempt, run_by)),
+        }
+    }
+
+    /// For the hold of an attempt that has opened its record.
+    fn free_opened(&self, found: Option<Recorded>) -> Effect {
+        match found.filter(|found| found.entry.attempt == self.holder.attempt) {
+            Some(found) if found.entry.state == State::Open => {
+                match self.is_overdue(found.entry.runner, found.entry.began) {
+                    true => Effect::Call(found.abort()),
+                    false => Effect::End(Ending::Uncommitted),
+                }
+            }
+            Some(found) if !found.entry.is_finished() => self.release(found.entry.release(self.holder.token)),
+            // All holds that count were released, so this one is gone or has come too late.
+            Some(_) | None => self.release(Release::dropping(self.holder)),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Goal {
     Key(MetHold),
-    /// The whole transaction, which has been unfinished for at least this long.
+    /// The whole transaction, which has opened its record and has been unfinished for at least this long.
     All(Duration),
 }
 
@@ -58,29 +99,8 @@ impl Finisher {
         Finisher { token, goal, attempt: None, releasing: None }
     }
 
-    fn free_key(&self, met: &MetHold, found: Option<Recorded>) -> Effect {
-        let release = match found.filter(|found| found.entry.attempt == met.attempt) {
-            Some(found) if found.entry.state == State::Open => {
-                // A runner whose clock is ahead must not block the key for longer.
-                let age = Duration::from_millis(met.now.0.abs_diff(found.entry.began.0));
-                let is_overdue = age >= HOLD_PATIENCE || met.away.contains(&found.entry.runner);
-                return if is_overdue && !met.is_read {
-                    Effect::Call(found.abort())
-                } else {
-                    Effect::End(Ending::Uncommitted)
-                };
-            }
-            Some(found) if !found.entry.is_finished() => found.entry.release(self.token),
-            // All holds that count were released, so this one is gone or has come too late.
-            Some(_) | None => {
-                Release { holder: Holder { token: self.token, attempt: met.attempt }, applies: false }
-            }
-        };
-        Effect::Call(Call::Release(vec![met.key.clone()], release))
-    }
-
     fn finish_all(&mut self, waited: Duration, found: Option<Recorded>) -> Effect {
-        let Some(found) = found.filter(|found| !found.entry.is_finished()) else {
+        let Some(found) = found.filter(|found| found.entry.needs_finishing()) else {
             return Effect::End(Ending::Done);
         };
         if *self.attempt.get_or_insert(found.entry.attempt) != found.entry.attempt {
@@ -104,7 +124,10 @@ impl Machine for Finisher {
 
     fn step(&mut self, _: Mono, event: CallResult, effects: &mut Vec<Effect>) {
         effects.push(match (event, &self.goal) {
-            (CallResult::Found(found), Goal::Key(met)) => self.free_key(met, found),
+            (CallResult::Found(found), Goal::Key(met)) => match met.holder.run_by {
+                Some(run_by) => met.free(run_by, found),
+                None => met.free_opened(found),
+            },
             (CallResult::Found(found), Goal::All(waited)) => self.finish_all(*waited, found),
             (CallResult::Released, _) => match self.releasing.take() {
                 Some(released) => Effect::Call(released.finish()),

@@ -1,4 +1,4 @@
-//! The record that decides a transaction, and the calls that both machines make. [`Entry`] is a stored format, from level 13 on.
+//! The record that decides a transaction, and the calls that the machines make. [`Entry`] is a stored format, from level 13 on.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::command::{CasWrite, CommandResult, Mutation, Precondition};
-use crate::version::cas::holder::{AttemptId, Holder, Release, Token};
+use crate::version::cas::holder::{AttemptId, Fate, Holder, Release, RunBy, Token};
 use crate::version::cas::receipts::{Attempt, Outcome};
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
@@ -30,11 +30,12 @@ pub type Outcomes = Vec<Option<Outcome>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum State {
+    /// Only a runner below level 14 stores this.
     Open,
     Committed(Outcomes),
     /// A condition has failed, and repeats are told the same.
     Refused(Outcomes),
-    /// Another attempt may follow.
+    /// Another attempt may follow. A record that has nothing but bans has this state too.
     Aborted,
 }
 
@@ -46,13 +47,22 @@ pub struct Entry {
     pub fingerprint: [u8; 16],
     /// Whether a client has chosen the token, and may repeat the request.
     pub is_named: bool,
-    /// Sorted. The list is empty once all keys are released.
+    /// Sorted. A record that was opened first gets an empty list once all keys are released.
     pub keys: Vec<Participant>,
     /// This field and the next two decide when others abort the attempt.
     pub runner: NodeId,
     pub began: WallMs,
     pub timeout: Duration,
+    /// Set in each decision that needs no opening and no finishing. It is 0 in a refusal. This field and the next one need level 14.
+    #[serde(skip)]
+    pub commit_stamp: Option<Stamp>,
+    /// The attempts that must never be decided.
+    #[serde(skip)]
+    pub bans: Vec<AttemptId>,
 }
+
+/// The term under which the ledger's index lists a record that stays only for its bans.
+pub const ONLY_BANS: u64 = 0;
 
 /// The value is JSON, so that an ordinary index finds the unfinished records (`src/ring/ledger.rs`).
 #[derive(Serialize, Deserialize)]
@@ -60,6 +70,10 @@ struct Envelope<'a> {
     unfinished: Option<u64>,
     /// `postcard` in base64.
     entry: &'a str,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    commit_stamp: Option<Stamp>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    bans: Vec<AttemptId>,
 }
 
 /// An entry as the ledger has it.
@@ -96,7 +110,28 @@ impl Entry {
         self.keys.is_empty()
     }
 
-    /// When the finished record becomes a candidate for the purge. It counts until it is purged, at least ten minutes later (rule 6).
+    /// Whether its runner or the background job must still write it once more.
+    pub fn needs_finishing(&self) -> bool {
+        !self.is_finished() && self.commit_stamp.is_none()
+    }
+
+    /// Whether it has the commit or the refusal of this attempt.
+    pub fn decides(&self, attempt: AttemptId) -> bool {
+        self.attempt == attempt && matches!(self.state, State::Committed(_) | State::Refused(_))
+    }
+
+    /// The keys that may still need the record, with their release (rule 6).
+    pub fn unreleased(&self, token: Token) -> Option<(Vec<Participant>, Release)> {
+        let is_needed = matches!(self.state, State::Committed(_)) && !self.is_finished();
+        is_needed.then(|| (self.keys.clone(), self.release(token)))
+    }
+
+    /// The record without its decision, which frees the token for another request.
+    pub fn voided(self) -> Entry {
+        Entry { state: State::Aborted, keys: Vec::new(), commit_stamp: None, ..self }
+    }
+
+    /// When the record becomes a candidate for the purge. It counts until it is purged, at least ten minutes later (rule 6).
     pub fn expires_at(&self) -> WallMs {
         WallMs(self.began.0.saturating_add(millis(self.timeout)))
     }
@@ -109,19 +144,44 @@ impl Entry {
     /// The release for the holds of this attempt.
     pub fn release(&self, token: Token) -> Release {
         assert_ne!(self.state, State::Open, "an open attempt could still commit");
-        let holder = Holder { token, attempt: self.attempt };
-        Release { holder, applies: matches!(self.state, State::Committed(_)) }
+        let fate = match self.state {
+            State::Committed(_) => self.commit_stamp.map_or(Fate::Applied, Fate::AppliedAt),
+            State::Open | State::Refused(_) | State::Aborted => Fate::Dropped,
+        };
+        Release { holder: Holder::named(token, self.attempt), fate }
     }
 
     pub fn encode(&self) -> Bytes {
         let entry = STANDARD.encode(postcard::to_extend(self, Vec::new()).expect("a Vec takes any entry"));
-        let unfinished = (!self.is_finished()).then_some(self.began.0);
-        serde_json::to_vec(&Envelope { unfinished, entry: &entry }).expect("a Vec takes any text").into()
+        let unfinished = self.needs_finishing().then_some(self.began.0);
+        let unfinished = unfinished.or((!self.bans.is_empty()).then_some(ONLY_BANS));
+        let envelope =
+            Envelope { unfinished, entry: &entry, commit_stamp: self.commit_stamp, bans: self.bans.clone() };
+        serde_json::to_vec(&envelope).expect("a Vec takes any text").into()
     }
 
     pub fn decode(value: &[u8]) -> Option<Entry> {
-        let envelope: Envelope<'_> = serde_json::from_slice(value).ok()?;
-        postcard::from_bytes(&STANDARD.decode(envelope.entry).ok()?).ok()
+        let Envelope { entry, commit_stamp, bans, .. } = serde_json::from_slice(value).ok()?;
+        Some(Entry { commit_stamp, bans, ..postcard::from_bytes(&STANDARD.decode(entry).ok()?).ok()? })
+    }
+}
+
+impl Call {
+    /// Bans an attempt whose token has no record.
+    pub fn first_ban(attempt: AttemptId, RunBy { node, began, timeout, .. }: RunBy) -> Call {
+        let entry = Entry {
+            attempt,
+            state: State::Aborted,
+            fingerprint: [0; 16],
+            is_named: false,
+            keys: Vec::new(),
+            runner: node,
+            began,
+            timeout,
+            commit_stamp: None,
+            bans: vec![attempt],
+        };
+        Call::Swap(Swap { replaces: None, entry })
     }
 }
 
@@ -136,6 +196,18 @@ impl Recorded {
         assert_ne!(self.entry.state, State::Open, "the attempt could still take holds");
         Call::Swap(Swap { replaces: Some(self.stamp), entry: Entry { keys: Vec::new(), ..self.entry } })
     }
+
+    pub fn ban(mut self, attempt: AttemptId) -> Call {
+        assert!(!self.entry.decides(attempt), "a decision never changes");
+        self.entry.bans.push(attempt);
+        Call::Swap(Swap { replaces: Some(self.stamp), entry: self.entry })
+    }
+
+    /// Only for the runner of this attempt (rule 13).
+    pub fn lift(mut self, attempt: AttemptId) -> Call {
+        self.entry.bans.retain(|banned| *banned != attempt);
+        Call::Swap(Swap { replaces: Some(self.stamp), entry: self.entry })
+    }
 }
 
 impl CallResult {
@@ -149,9 +221,9 @@ impl CallResult {
 impl Swap {
     pub fn write(&self, attempt: Attempt) -> CasWrite {
         let entry = &self.entry;
-        let mutation = if !entry.is_finished() {
+        let mutation = if entry.needs_finishing() || !entry.bans.is_empty() {
             Mutation::Put(entry.encode())
-        } else if entry.is_named {
+        } else if entry.is_named || !entry.is_finished() {
             Mutation::PutUntil(ValueKind::Bytes, entry.encode(), entry.expires_at())
         } else {
             Mutation::Delete

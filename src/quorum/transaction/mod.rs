@@ -1,43 +1,76 @@
 //! Changes several `cas` keys together or not at all: two-phase commit, whose decision is itself a `cas` record. So no dead node
 //! blocks it, and no clock decides what is right.
 //!
-//! The node that has the request is its *runner*. It opens a record in the *ledger*, an internal keyspace. Then it asks each key to check its
-//! condition and to take a *hold*, which has the new value beside the old one. If all keys did, it commits the record, *releases* the holds, and
-//! answers. A release applies its hold if the record is committed with the same attempt, and drops it otherwise.
+//! The node that has the request is its *runner*. It asks each key to check its condition and to take a *hold*, which has the new value
+//! beside the old one. If all keys did, it writes the commit into the *ledger*, an internal keyspace. Then it answers, and *releases* the
+//! holds. A release applies its hold if the record is committed with the same attempt, and drops it otherwise.
 //!
 //! # Rules
 //!
-//! 1. **The record is open before a hold is sent.** Otherwise a reader finds no record, and drops a hold that is then committed.
+//! 1. **Before anybody but its runner drops a hold, they add its attempt to the record's *bans*, unless that attempt is decided.** They do so
+//!    even beside the decision of another attempt, which may be purged. Otherwise the commit comes after the drop.
 //! 2. **A hold names the attempt, and is sent with a request id.** Otherwise a late or repeated one is applied.
 //! 3. **A mere check takes a hold too, and no write changes a held key.** Otherwise a condition is false at the commit.
-//! 4. **A commit replaces exactly the open record of its attempt.** Anybody may abort an open record, and others than its runner must do so
-//!    before they drop a hold.
-//! 5. **Success is told after all releases, also to a repeat.** Otherwise indexes, feeds and backups miss an acknowledged write.
-//! 6. **A record gets its TTL only after all releases.** Otherwise the remaining holds of a committed transaction are dropped.
-//!    Even then it counts until its purge, which waits ten minutes by a monotonic clock. Otherwise a wrong clock lets a repeat apply twice.
-//! 7. **A read that meets a hold reads the record.** If that is open, the old value counts. Otherwise it releases the key and reads again.
-//!    If it then meets another hold, the old value counts, because that hold was taken during the read.
+//! 4. **A decision is recorded only if the token has none, and the attempt has no ban.** A repeat tells the recorded one. So the ledger is
+//!    asked before the refusal of a named transaction is told, which its own first attempt may have caused.
+//! 5. **Success is told before the releases, unless a keyspace has a feed.** Reads follow rule 7, and indexes also list the value in a hold.
+//!    But a feed's marks would miss an acknowledged write.
+//! 6. **A commit is purged only after reads have shown each key without its hold.** Otherwise the remaining holds are dropped.
+//!    The purge also waits ten minutes by a monotonic clock. Otherwise a wrong clock lets a repeat apply twice.
+//! 7. **A read that meets a hold reads the record, releases the key if the attempt is decided, and reads the key again.** The value beside
+//!    any hold then counts ([`hold_in_the_way`]). Without the second read, a commit that is purged meanwhile would be missed.
 //! 8. **A transaction that only reads takes no holds at first.** It reads all keys twice, and needs equal stamps and no hold either time
 //!    ([`is_snapshot`]). If writers keep disturbing it, it takes holds like any other, so that it does not starve.
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
 //!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order.
-//! 11. **If a hold was sent twice and has met another holder, its attempt does not ask again under a new request id.** The first sending has
-//!     left no receipt, so it could take the key again after the release, and be applied twice.
+//! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
+//!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
+//! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.
+//! 13. **No purge and no swap removes a ban.** Only its runner does, when none of its decisions can still arrive. Otherwise a commit that was
+//!     delayed for long finds no ban. So a crash leaves some small records for ever.
+//! 14. **A runner may *amend* its holds: it takes them to read the values, and then replaces their changes.** An amendment replaces only
+//!     the hold of its own attempt, and the commit waits for all of them. So a Redis script does not starve beside other writers.
+//! 15. **Each hold tells its key's stamp, and the *commit stamp* is above them all.** The decision stores it, and all written keys and the
+//!     answer get it. So a transaction has one stamp, which is above those of all values that it has read.
 //!
-//! [`runner`] and [`finisher`] are the machines, and [`ledger`] has the record. `src/version/cas/draft.rs` takes and releases a hold.
-//! `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive the machines.
+//! # Below level 14
+//!
+//! Older releases drop a hold whose record is absent. So in a cluster that may have them, the runner first *opens* the record, and its
+//! holds name no runner. The commit replaces exactly the open record, and others *abort* that record instead of a ban. Success is told
+//! after all releases, and a third write *finishes* the record, which may then be purged. Both kinds of attempts can meet in one record.
+//!
+//! [`runner`], [`opening_runner`] and [`finisher`] are the machines, and [`ledger`] has the record. `src/version/cas/draft.rs` takes and
+//! releases a hold. `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive the machines.
 //!
 //! Caveats:
-//! - A hold that arrives after its attempt was cleaned up stays until the next request for that key drops it.
+//! - A transaction that began before a feed was switched on answers before its releases. The feed gets its writes, but perhaps after a later mark.
 //! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
 //! - Rule 8 does not notice a key that is created, deleted and purged between the two reads. A purge takes hours by default, and a request a minute at most.
 
 pub mod finisher;
 pub mod ledger;
+pub mod messages;
+pub mod opening_runner;
 pub mod runner;
 
+use crate::types::time::WallMs;
+use crate::version::cas::holder::Holder;
 use crate::version::cas::version::Register;
+
+/// A hold that a read must not pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InTheWay {
+    pub holder: Holder,
+    /// Whether the read must wait for its end, like a write. The value has expired, but the holder may still renew it.
+    pub must_end: bool,
+}
+
+/// Rule 7. `None` if the read may tell what it has found. `has_asked` says whether it has asked the ledger about an earlier hold.
+pub fn hold_in_the_way(found: &Register, has_asked: bool, now: WallMs) -> Option<InTheWay> {
+    let must_end = found.expires_at.is_some_and(|at| at <= now);
+    found.holder().filter(|_| must_end || !has_asked).map(|holder| InTheWay { holder, must_end })
+}
 
 /// Whether the keys had these values at one instant. All reads of `first` must have ended before any of `second` began.
 pub fn is_snapshot(first: &[Register], second: &[Register]) -> bool {

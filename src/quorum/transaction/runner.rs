@@ -1,138 +1,77 @@
 //! Runs one request for a transaction.
 //!
 //! Invariants:
-//! 1. A step asks for one call or one round of holds at most. The machine has ended after a step that asks for neither.
+//! 1. A step asks for one call or one round of holds at most. The machine has ended after a step that asks for neither, unless its
+//!    event was [`Event::Doubt`].
 //! 2. By then it has given exactly one answer.
-//! 3. Each try to open the record is a new attempt. So a late release of an earlier one can't drop a hold that counts.
+//! 3. An attempt that has dropped a hold never commits, and the next one has another number.
 
 use std::ops::Range;
 
 use super::ledger::{Call, CallResult, Entry, Outcomes, Participant, Recorded, State, Swap};
+use super::messages::{Answer, Effect, Event, HoldState, Plan};
 use crate::machine::Machine;
 use crate::types::error::Applied;
-use crate::types::time::{Mono, WallMs};
-use crate::version::cas::holder::{AttemptId, Holder, Release, Token};
+use crate::types::limits::HOLD_LOOK;
+use crate::types::time::Mono;
+use crate::version::cas::holder::{Holder, Release, RunBy};
 use crate::version::cas::receipts::Outcome;
 use crate::version::hlc::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Plan {
-    pub token: Token,
-    /// An open entry. The attempts get the numbers after its own.
-    pub entry: Entry,
-    /// The moment of `entry.began`.
-    pub began: Mono,
-    /// If false, rule 9 does not apply, and the token may name a different request after ten minutes by the wall clock.
-    pub is_id_final: bool,
-}
-
-/// What is known about the hold on one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum HoldState {
-    /// The key was not asked yet, or another transaction had it.
-    Wanted,
-    /// The key is held exactly if [`Outcome::has_effect`].
-    Judged(Outcome),
-    Failed(Applied),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Event {
-    Start,
-    /// `None` if the call has failed. It may still take effect.
-    Called(Option<CallResult>),
-    /// One for each key that was asked.
-    Asked(Vec<HoldState>),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Answer {
-    Committed(Outcomes),
-    Refused(Outcomes),
-    /// The token is that of another request.
-    IdTaken,
-    Failed(Applied),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Effect {
-    Call(Call),
-    /// Ask the keys at these positions for holds.
-    Ask {
-        positions: Range<usize>,
-        holder: Holder,
-        waits: bool,
-    },
-    Answer(Answer),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Phase {
-    Opening,
-    Holding {
-        opened: Stamp,
-        positions: Range<usize>,
+    Starting,
+    Holding(Range<usize>),
+    /// It swaps the record until that has a decision, or a ban of this attempt.
+    Deciding,
+    /// It releases the keys of an old commit, whose record it then replaces.
+    Clearing(Recorded),
+    /// It gives this answer, unless the record shows that of an earlier attempt.
+    Looking(Answer),
+    /// It tells of the commit when its keys are released. They are those of another attempt unless `is_own`.
+    Applying {
+        outcomes: Outcomes,
+        is_own: bool,
     },
-    Deciding {
-        commits: bool,
-    },
-    Releasing(Recorded),
+    Dropping,
+    /// It removes the ban of this attempt, if there is one.
+    Lifting,
     /// The result of the last call does not matter. If that fails, a background job does the rest.
     Leaving,
+}
+
+/// What the runner knows about its present attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+struct Progress {
+    began: Mono,
+    holds: Vec<HoldState>,
+    has_amended: bool,
+    /// Whether a decision of this attempt may still arrive.
+    is_in_doubt: bool,
+    has_seen_ban: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Runner {
     plan: Plan,
-    /// The open entry of the present attempt.
+    /// That of the present attempt, with the decision that it wants to record. It has no bans.
     entry: Entry,
+    progress: Progress,
     phase: Phase,
-    holds: Vec<HoldState>,
-    /// Whether an attempt of this runner was open before.
-    has_opened: bool,
-    /// Whether it has tried to abort another runner of the same request, which may still go on and commit.
-    has_taken_over: bool,
-    /// A refusal that is not recorded. It is told after the releases, so that the next try of the client does not meet these holds.
-    refusal: Option<Outcomes>,
     is_answered: bool,
-}
-
-impl HoldState {
-    fn outcome(self) -> Option<Outcome> {
-        match self {
-            HoldState::Judged(outcome) => Some(outcome),
-            HoldState::Wanted | HoldState::Failed(_) => None,
-        }
-    }
-
-    fn is_held(self) -> bool {
-        self.outcome().is_some_and(Outcome::has_effect)
-    }
-
-    fn is_in_doubt(self) -> bool {
-        self == HoldState::Failed(Applied::Maybe)
-    }
 }
 
 impl Runner {
     pub fn new(plan: Plan) -> Runner {
-        assert!(!plan.entry.is_finished(), "a transaction has a key");
-        assert!(plan.entry.keys.is_sorted_by(|a, b| a < b), "attempts could wait for each other in a circle");
+        plan.check();
         let entry = plan.entry.clone();
-        Runner {
-            plan,
-            entry,
-            phase: Phase::Opening,
-            holds: Vec::new(),
-            has_opened: false,
-            has_taken_over: false,
-            refusal: None,
-            is_answered: false,
-        }
+        Runner { plan, entry, progress: Progress::default(), phase: Phase::Starting, is_answered: false }
     }
 
     fn holder(&self) -> Holder {
-        Holder { token: self.plan.token, attempt: self.entry.attempt }
+        let Entry { attempt, runner, began, timeout, .. } = self.entry;
+        let run_by = RunBy { node: runner, process: self.plan.process, began, timeout };
+        Holder { token: self.plan.token, attempt, run_by: Some(run_by) }
     }
 
     fn call(&mut self, phase: Phase, call: Call, effects: &mut Vec<Effect>) {
@@ -140,138 +79,197 @@ impl Runner {
         effects.push(Effect::Call(call));
     }
 
-    /// Only the first answer counts.
     fn answer(&mut self, answer: Answer, effects: &mut Vec<Effect>) {
-        let answer = match answer {
-            Answer::Failed(_) if self.has_taken_over => Answer::Failed(Applied::Maybe),
-            other => other,
-        };
-        if !std::mem::replace(&mut self.is_answered, true) {
-            effects.push(Effect::Answer(answer));
-        }
+        assert!(!std::mem::replace(&mut self.is_answered, true), "a request has one answer");
+        effects.push(Effect::Answer(answer));
     }
 
-    fn open(&mut self, now: Mono, replaces: Option<Stamp>, effects: &mut Vec<Effect>) {
-        if now >= self.plan.began + self.entry.timeout {
+    /// Begins the next attempt, unless the client has its answer.
+    fn begin(&mut self, now: Mono, is_in_order: bool, effects: &mut Vec<Effect>) {
+        if self.is_answered {
+            return;
+        }
+        // The changes were computed from values that are no longer held.
+        if self.progress.has_amended || !self.plan.advance(now, &mut self.entry) {
             return self.answer(Answer::Failed(Applied::No), effects);
         }
-        self.entry.attempt = AttemptId(self.entry.attempt.0.wrapping_add(1));
-        self.entry.began =
-            WallMs(self.plan.entry.began.0.saturating_add(now.micros_since(self.plan.began) / 1_000));
-        self.holds = vec![HoldState::Wanted; self.entry.keys.len()];
-        self.call(Phase::Opening, Call::Swap(Swap { replaces, entry: self.entry.clone() }), effects);
+        let holds = vec![HoldState::Wanted; self.entry.keys.len()];
+        self.progress = Progress { began: now, holds, ..Progress::default() };
+        self.ask(0..if is_in_order { 1 } else { self.entry.keys.len() }, effects);
     }
 
-    /// Goes on from the record that this runner has found before it holds anything.
-    fn meet(&mut self, now: Mono, found: Recorded, effects: &mut Vec<Effect>) {
-        let entry = &found.entry;
-        let is_foreign = entry.fingerprint != self.entry.fingerprint;
-        let is_reusable =
-            !self.plan.is_id_final && entry.is_finished() && entry.reusable_at() <= self.entry.began;
-        match entry.state {
-            State::Aborted if entry.is_finished() => self.open(now, Some(found.stamp), effects),
-            State::Aborted => self.release(entry.keys.clone(), found, effects),
-            _ if is_foreign && is_reusable => self.open(now, Some(found.stamp), effects),
-            _ if is_foreign => self.answer(Answer::IdTaken, effects),
-            State::Open if entry.attempt == self.entry.attempt => {
-                let is_in_order = std::mem::replace(&mut self.has_opened, true);
-                let count = if is_in_order { 1 } else { self.holds.len() };
-                self.ask(found.stamp, 0..count, effects);
-            }
-            // Two runners of one request must not abort each other again and again.
-            State::Open if self.has_opened || self.has_taken_over => {
-                self.answer(Answer::Failed(Applied::Maybe), effects)
-            }
-            State::Open => {
-                self.has_taken_over = true;
-                self.call(Phase::Opening, found.abort(), effects);
-            }
-            State::Committed(_) | State::Refused(_) => self.release(entry.keys.clone(), found, effects),
-        }
-    }
-
-    fn ask(&mut self, opened: Stamp, positions: Range<usize>, effects: &mut Vec<Effect>) {
+    fn ask(&mut self, positions: Range<usize>, effects: &mut Vec<Effect>) {
         effects.push(Effect::Ask {
             positions: positions.clone(),
             holder: self.holder(),
             waits: positions.len() == 1,
         });
-        self.phase = Phase::Holding { opened, positions };
+        self.phase = Phase::Holding(positions);
     }
 
-    /// Decides the attempt, or waits for the next key.
-    fn weigh_holds(&mut self, opened: Stamp, effects: &mut Vec<Effect>) {
-        let outcomes: Outcomes = self.holds.iter().map(|hold| hold.outcome()).collect();
-        let is_refused = outcomes.iter().flatten().any(|outcome| !outcome.has_effect());
-        let state = if is_refused && self.plan.is_id_final {
-            State::Refused(outcomes)
-        } else if is_refused {
-            self.refusal = Some(outcomes);
-            State::Aborted
-        } else if self.holds.iter().any(|hold| matches!(hold, HoldState::Failed(_))) {
-            // Only this runner can commit the attempt, so the client need not wait for the abort.
-            self.answer(Answer::Failed(Applied::No), effects);
-            State::Aborted
-        } else {
-            match self.holds.iter().position(|hold| !hold.is_held()) {
-                None => State::Committed(outcomes),
-                // Rule 10.
-                Some(next) if self.holds[next..].iter().any(|hold| hold.is_held()) => State::Aborted,
-                Some(next) => return self.ask(opened, next..next + 1, effects),
+    /// Decides the attempt, ends it, or waits for the next key.
+    fn weigh_holds(&mut self, effects: &mut Vec<Effect>) {
+        let Progress { holds, has_amended, .. } = &self.progress;
+        let outcomes: Outcomes = holds.iter().map(|hold| hold.outcome()).collect();
+        if outcomes.iter().flatten().any(|outcome| !outcome.has_effect()) {
+            return match self.entry.is_named && self.plan.is_id_final {
+                true => self.decide(State::Refused(outcomes), Stamp::default(), effects),
+                false => self.give_up(Answer::Refused(outcomes), effects),
+            };
+        }
+        if holds.iter().any(|hold| matches!(hold, HoldState::Failed(_))) {
+            return self.give_up(Answer::Failed(Applied::No), effects);
+        }
+        let is_stuck = |next: usize| holds[next..].iter().any(|hold| *hold != HoldState::Wanted);
+        match holds.iter().position(|hold| !hold.is_held()) {
+            // Rules 10 and 11.
+            Some(next) if *has_amended || is_stuck(next) => self.drop_holds(effects),
+            Some(next) => self.ask(next..next + 1, effects),
+            None if self.plan.is_amended && !has_amended => {
+                self.phase = Phase::Holding(0..holds.len());
+                self.progress.has_amended = true;
+                effects.push(Effect::Amend(self.holder()));
             }
-        };
-        let commits = matches!(state, State::Committed(_));
-        let swap = Swap { replaces: Some(opened), entry: Entry { state, ..self.entry.clone() } };
-        self.call(Phase::Deciding { commits }, Call::Swap(swap), effects);
-    }
-
-    /// The keys that the present attempt may hold.
-    fn own_keys(&self) -> Vec<Participant> {
-        let keys = self.entry.keys.iter().zip(&self.holds);
-        keys.filter(|(_, hold)| hold.is_held() || hold.is_in_doubt()).map(|(key, _)| key.clone()).collect()
-    }
-
-    fn release(&mut self, keys: Vec<Participant>, decided: Recorded, effects: &mut Vec<Effect>) {
-        let release = decided.entry.release(self.plan.token);
-        self.call(Phase::Releasing(decided), Call::Release(keys, release), effects);
-    }
-
-    fn conclude(&mut self, now: Mono, decided: Recorded, is_released: bool, effects: &mut Vec<Effect>) {
-        // A hold without an answer may arrive after its release. The record then stays unfinished, so that the key is released again.
-        let is_clean = is_released && !self.holds.iter().any(|hold| hold.is_in_doubt());
-        let answer = match &decided.entry.state {
-            State::Committed(outcomes) if is_released => Answer::Committed(outcomes.clone()),
-            State::Committed(_) => Answer::Failed(Applied::Maybe),
-            State::Refused(outcomes) => Answer::Refused(outcomes.clone()),
-            State::Aborted if let Some(outcomes) = &self.refusal => Answer::Refused(outcomes.clone()),
-            State::Aborted if is_clean && !self.is_answered => {
-                return self.open(now, Some(decided.stamp), effects);
+            None => {
+                let (outcomes, stamp) = with_commit_stamp(holds);
+                self.decide(State::Committed(outcomes), stamp, effects);
             }
-            State::Aborted => Answer::Failed(Applied::No),
-            State::Open => unreachable!("only a decided attempt is released"),
-        };
-        self.answer(answer, effects);
-        if is_clean && !decided.entry.is_finished() {
-            self.call(Phase::Leaving, decided.finish(), effects);
         }
     }
 
-    fn hear_decision(&mut self, commits: bool, result: Option<CallResult>, effects: &mut Vec<Effect>) {
-        let applied = match result {
-            Some(CallResult::Found(Some(found)))
-                if found.entry.attempt == self.entry.attempt && found.entry.state != State::Open =>
-            {
-                return self.release(self.own_keys(), found, effects);
-            }
-            None if commits => return self.answer(Answer::Failed(Applied::Maybe), effects),
-            None => Applied::No,
-            // A repeat has taken over, or others have finished this attempt and its record is gone.
-            Some(_) => Applied::Maybe,
-        };
-        self.answer(Answer::Failed(applied), effects);
-        let release = Release { holder: self.holder(), applies: false };
-        self.call(Phase::Leaving, Call::Release(self.own_keys(), release), effects);
+    fn decide(&mut self, state: State, stamp: Stamp, effects: &mut Vec<Effect>) {
+        self.entry.state = state;
+        self.entry.commit_stamp = Some(stamp);
+        self.record(None, effects);
     }
+
+    fn record(&mut self, replaces: Option<Recorded>, effects: &mut Vec<Effect>) {
+        let (replaces, bans) = replaces.map(|found| (found.stamp, found.entry.bans)).unzip();
+        let entry = Entry { bans: bans.unwrap_or_default(), ..self.entry.clone() };
+        self.call(Phase::Deciding, Call::Swap(Swap { replaces, entry }), effects);
+    }
+
+    fn commit_may_arrive(&self) -> bool {
+        self.progress.is_in_doubt && matches!(self.entry.state, State::Committed(_))
+    }
+
+    /// Whether the record has the answer to this request, or belongs to another one.
+    fn must_yield_to(&self, found: &Entry) -> bool {
+        match found.state {
+            State::Aborted => false,
+            State::Open => found.fingerprint != self.entry.fingerprint,
+            State::Committed(_) | State::Refused(_) => {
+                let is_reusable = !self.plan.is_id_final && found.reusable_at() <= self.entry.began;
+                found.fingerprint == self.entry.fingerprint || !is_reusable
+            }
+        }
+    }
+
+    /// Goes on from the record as it is after a swap.
+    fn hear_decision(&mut self, found: Recorded, effects: &mut Vec<Effect>) {
+        let entry = &found.entry;
+        if entry.decides(self.entry.attempt) {
+            return self.release_own(found.entry, effects);
+        }
+        let is_banned = entry.bans.contains(&self.entry.attempt);
+        self.progress.has_seen_ban |= is_banned;
+        match self.must_yield_to(entry) {
+            // Rule 12.
+            true if self.commit_may_arrive() && !is_banned => {
+                self.call(Phase::Deciding, found.ban(self.entry.attempt), effects)
+            }
+            true => self.tell_earlier(found.entry, effects),
+            false if is_banned => self.drop_holds(effects),
+            false => match entry.unreleased(self.plan.token) {
+                Some((keys, release)) => {
+                    self.call(Phase::Clearing(found), Call::Release(keys, release), effects)
+                }
+                None => self.record(Some(found), effects),
+            },
+        }
+    }
+
+    fn release_own(&mut self, decided: Entry, effects: &mut Vec<Effect>) {
+        let call = Call::Release(self.own_keys(), decided.release(self.plan.token));
+        match decided.state {
+            State::Committed(outcomes) if self.plan.awaits_releases => {
+                return self.call(Phase::Applying { outcomes, is_own: true }, call, effects);
+            }
+            State::Committed(outcomes) => self.answer(Answer::Committed(outcomes), effects),
+            State::Refused(outcomes) => self.answer(Answer::Refused(outcomes), effects),
+            State::Open | State::Aborted => unreachable!("the attempt is decided"),
+        }
+        self.call(Phase::Leaving, call, effects);
+    }
+
+    /// Tells what the record of an earlier attempt says.
+    fn tell_earlier(&mut self, earlier: Entry, effects: &mut Vec<Effect>) {
+        // No index lists the values in the holds of an attempt that has opened its record.
+        let must_release = self.plan.awaits_releases || earlier.commit_stamp.is_none();
+        let unreleased = earlier.unreleased(self.plan.token).filter(|_| must_release);
+        let answer = match (earlier.state, unreleased) {
+            _ if earlier.fingerprint != self.entry.fingerprint => Answer::IdTaken,
+            (State::Committed(outcomes), Some((keys, release))) => {
+                return self.call(
+                    Phase::Applying { outcomes, is_own: false },
+                    Call::Release(keys, release),
+                    effects,
+                );
+            }
+            (State::Committed(outcomes), None) => Answer::Committed(outcomes),
+            (State::Refused(outcomes), _) => Answer::Refused(outcomes),
+            (State::Open | State::Aborted, _) => {
+                unreachable!("a runner replaces such a record of its own request")
+            }
+        };
+        self.conclude(answer, effects);
+    }
+
+    /// Ends the request without a decision of its own (rule 4).
+    fn give_up(&mut self, answer: Answer, effects: &mut Vec<Effect>) {
+        if self.entry.is_named {
+            self.call(Phase::Looking(answer), Call::Read, effects);
+        } else {
+            self.conclude(answer, effects);
+        }
+    }
+
+    fn conclude(&mut self, answer: Answer, effects: &mut Vec<Effect>) {
+        self.answer(answer, effects);
+        self.drop_holds(effects);
+    }
+
+    /// The keys that the present attempt may hold. A failed amendment leaves the first hold.
+    fn own_keys(&self) -> Vec<Participant> {
+        let may_be_held =
+            |hold: &HoldState| self.progress.has_amended || hold.is_held() || hold.is_in_doubt();
+        let keys = self.entry.keys.iter().zip(&self.progress.holds);
+        keys.filter(|(_, hold)| may_be_held(hold)).map(|(key, _)| key.clone()).collect()
+    }
+
+    fn drop_holds(&mut self, effects: &mut Vec<Effect>) {
+        self.call(Phase::Dropping, Call::Release(self.own_keys(), Release::dropping(self.holder())), effects);
+    }
+
+    /// Rule 13. Others ban only an attempt whose holds they have seen for a while, so a quick one does not look.
+    fn may_have_ban_to_lift(&self, now: Mono) -> bool {
+        let Progress { began, is_in_doubt, has_seen_ban, .. } = self.progress;
+        !is_in_doubt && (has_seen_ban || (now >= began + HOLD_LOOK && !self.own_keys().is_empty()))
+    }
+}
+
+/// Rule 15. All keys must be held.
+fn with_commit_stamp(holds: &[HoldState]) -> (Outcomes, Stamp) {
+    let told = |hold: &HoldState| if let HoldState::Judged(_, stamp) = hold { Some(*stamp) } else { None };
+    let commit = holds.iter().filter_map(told).max().unwrap_or_default().next();
+    let stamped = |outcome| match outcome {
+        // The outcome of a check has no stamp.
+        Outcome::Applied { stamp, sum } if stamp != Stamp::default() => {
+            Outcome::Applied { stamp: commit, sum }
+        }
+        other => other,
+    };
+    (holds.iter().map(|hold| hold.outcome().map(stamped)).collect(), commit)
 }
 
 impl Machine for Runner {
@@ -279,45 +277,70 @@ impl Machine for Runner {
     type Effect = Effect;
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
+        if event == Event::Doubt {
+            self.progress.is_in_doubt |= self.phase == Phase::Deciding;
+            return;
+        }
         match (std::mem::replace(&mut self.phase, Phase::Leaving), event) {
-            (Phase::Opening, Event::Start) => self.open(now, None, effects),
-            (Phase::Opening, Event::Called(Some(CallResult::Found(found)))) => match found {
-                Some(found) => self.meet(now, found, effects),
-                None => self.open(now, None, effects),
+            (Phase::Starting, Event::Start) => self.begin(now, self.plan.is_amended, effects),
+            (Phase::Holding(positions), Event::Asked(states)) => {
+                self.progress.holds[positions].copy_from_slice(&states);
+                self.weigh_holds(effects);
+            }
+            (Phase::Deciding, Event::Called(Some(CallResult::Found(found)))) => match found {
+                Some(found) => self.hear_decision(found, effects),
+                None => self.record(None, effects),
             },
-            (Phase::Opening, Event::Called(_)) => self.answer(Answer::Failed(Applied::No), effects),
-            (Phase::Holding { opened, positions }, Event::Asked(states)) => {
-                self.holds[positions].copy_from_slice(&states);
-                self.weigh_holds(opened, effects);
+            (Phase::Clearing(old), Event::Called(Some(_))) => self.record(Some(old), effects),
+            (Phase::Deciding | Phase::Clearing(_), Event::Called(_)) if self.commit_may_arrive() => {
+                self.answer(Answer::Failed(Applied::Maybe), effects);
             }
-            (Phase::Deciding { commits }, Event::Called(result)) => {
-                self.hear_decision(commits, result, effects)
+            (Phase::Looking(answer), Event::Called(Some(CallResult::Found(found)))) => {
+                match found.filter(|found| self.must_yield_to(&found.entry)) {
+                    Some(earlier) => self.tell_earlier(earlier.entry, effects),
+                    None => self.conclude(answer, effects),
+                }
             }
-            (Phase::Releasing(decided), Event::Called(result)) => {
-                self.conclude(now, decided, result.is_some(), effects);
+            (Phase::Deciding | Phase::Clearing(_) | Phase::Looking(_), Event::Called(_)) => {
+                self.conclude(Answer::Failed(Applied::No), effects);
             }
+            (Phase::Applying { outcomes, is_own }, Event::Called(released)) => {
+                let answer = released.map_or(Answer::Failed(Applied::Maybe), |_| Answer::Committed(outcomes));
+                if is_own { self.answer(answer, effects) } else { self.conclude(answer, effects) }
+            }
+            (Phase::Dropping, Event::Called(_)) if self.may_have_ban_to_lift(now) => {
+                self.call(Phase::Lifting, Call::Read, effects);
+            }
+            (Phase::Lifting, Event::Called(Some(CallResult::Found(Some(found)))))
+                if found.entry.bans.contains(&self.entry.attempt) =>
+            {
+                self.call(Phase::Lifting, found.lift(self.entry.attempt), effects);
+            }
+            (Phase::Dropping | Phase::Lifting, Event::Called(_)) => self.begin(now, true, effects),
             (Phase::Leaving, Event::Called(_)) => {}
             (phase, event) => unreachable!("{event:?} answers nothing that {phase:?} has asked"),
         }
     }
 
     fn check_invariants(&self) {
+        let Progress { holds, has_amended, .. } = &self.progress;
         match &self.phase {
-            Phase::Deciding { commits: true } => {
+            Phase::Deciding if matches!(self.entry.state, State::Committed(_)) => {
                 assert!(
-                    self.holds.iter().all(|hold| hold.is_held()),
+                    holds.iter().all(|hold| hold.is_held()),
                     "a part of the transaction would be applied"
                 );
+                assert_eq!(*has_amended, self.plan.is_amended, "the commit would lack its changes");
                 assert!(!self.is_answered, "the client has heard that nothing was applied");
             }
-            Phase::Holding { positions, .. } => {
+            Phase::Holding(positions) if !has_amended => {
                 assert!(
-                    !self.holds[positions.start..].iter().any(|hold| hold.is_held()),
+                    !holds[positions.start..].iter().any(|hold| hold.is_held()),
                     "there could be a deadlock"
                 );
             }
             Phase::Leaving => assert!(self.is_answered, "the client would wait until its deadline"),
-            Phase::Opening | Phase::Deciding { .. } | Phase::Releasing(_) => {}
+            _ => {}
         }
     }
 }

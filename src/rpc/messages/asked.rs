@@ -167,7 +167,7 @@ impl Asked {
                 accept(ask_acceptor(key(), Motion::read_prepare(&body)), slot, Asked::Acceptor)
             }
             operation::Kind::Accept(body) => {
-                accept(ask_acceptor(key(), Motion::read_accept(body, None)), slot, Asked::Acceptor)
+                accept(ask_acceptor(key(), Motion::read_accept(body, None, None)), slot, Asked::Acceptor)
             }
             operation::Kind::AcceptAnnexed(body) => {
                 accept(ask_acceptor(key(), Motion::read_accept_annexed(&body)), slot, Asked::Acceptor)

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::forward;
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, forwarded, operation};
-use crate::quorum::cas::messages::{Decision, Response};
+use crate::quorum::cas::messages::{Decision, Response, Terms};
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
@@ -48,8 +48,8 @@ fn read_answer<T: DeserializeOwned>(answer: answer::Kind) -> Option<T> {
 pub enum Motion {
     /// Asks for a promise.
     Prepare(CasBallot),
-    /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas.
-    Accept(Arc<CasVersion>, Bytes, Option<Arc<Annex>>),
+    /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas. With terms, it is a quick vote.
+    Accept(Arc<CasVersion>, Bytes, Option<Arc<Annex>>, Option<Terms>),
 }
 
 impl Motion {
@@ -57,17 +57,21 @@ impl Motion {
         decode(body).map(Motion::Prepare)
     }
 
-    pub(super) fn read_accept(body: Bytes, annex: Option<Arc<Annex>>) -> Result<Motion, PeerRefusal> {
+    pub(super) fn read_accept(
+        body: Bytes,
+        annex: Option<Arc<Annex>>,
+        terms: Option<Terms>,
+    ) -> Result<Motion, PeerRefusal> {
         let record = codec::decode_record(&body).map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
         let version = record.cas().map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
-        Ok(Motion::Accept(version.clone(), body, annex))
+        Ok(Motion::Accept(version.clone(), body, annex, terms))
     }
 
-    /// The body has the annex, and then the record.
+    /// The body has the annex and the terms, and then the record.
     pub(super) fn read_accept_annexed(body: &Bytes) -> Result<Motion, PeerRefusal> {
-        let (annex, record) = postcard::take_from_bytes(body)
+        let ((annex, terms), record) = postcard::take_from_bytes(body)
             .map_err(|_| PeerRefusal::bad_request("the annex of a version can't be decoded"))?;
-        Motion::read_accept(body.slice_ref(record), Some(Arc::new(annex)))
+        Motion::read_accept(body.slice_ref(record), annex, terms)
     }
 }
 
@@ -88,10 +92,11 @@ impl PeerRequest for AskAcceptor {
     fn into_wire(self) -> proto::Operation {
         let kind = match self.motion {
             Motion::Prepare(ballot) => operation::Kind::Prepare(encode(&ballot)),
-            Motion::Accept(_, record, None) => operation::Kind::Accept(record),
-            Motion::Accept(_, record, Some(annex)) => {
-                let room = Vec::with_capacity(annex.bytes() + record.len());
-                let mut body = postcard::to_io(&*annex, room).expect("a Vec takes any annex");
+            Motion::Accept(_, record, None, None) => operation::Kind::Accept(record),
+            Motion::Accept(_, record, annex, terms) => {
+                let room =
+                    Vec::with_capacity(64 + annex.as_ref().map_or(0, |annex| annex.bytes()) + record.len());
+                let mut body = postcard::to_io(&(annex, terms), room).expect("a Vec takes any annex");
                 body.extend_from_slice(&record);
                 operation::Kind::AcceptAnnexed(body.into())
             }
@@ -172,7 +177,8 @@ struct SentDecision {
 
 impl SentDecision {
     fn of(Decision { result, ballot }: Decision) -> SentDecision {
-        let with_value = |value| Register { payload: Payload::Value(value), ..Register::ABSENT };
+        let stamp = result.found.stamp;
+        let with_value = |value| Register { payload: Payload::Value(value), stamp, ..Register::ABSENT };
         let found = match result.reply {
             None => result.found,
             Some(ProgramReply::Encoded(reply)) => with_value(reply),
@@ -189,7 +195,8 @@ impl SentDecision {
         let reply = found.value().map(|reply| {
             if reply.is_empty() { ProgramReply::MustSplit } else { ProgramReply::Encoded(reply.clone()) }
         });
-        Decision { result: CommandResult { outcome, found: Register::ABSENT, reply }, ballot }
+        let found = Register { stamp: found.stamp, ..Register::ABSENT };
+        Decision { result: CommandResult { outcome, found, reply }, ballot }
     }
 }
 

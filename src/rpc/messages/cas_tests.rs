@@ -79,7 +79,8 @@ fn an_annex_arrives_with_its_version() {
     let ballot = CasBallot { epoch: MapVersion(1), number: BallotNumber(2), process: Nonce(3), sequel: 4 };
     let version = Arc::new(draft.finish(ballot));
     let record = codec::encode_record(&Record::Cas(version.clone()));
-    let motion = Motion::Accept(version, record.into(), Some(Arc::new(annex)));
+    let terms = Terms { ticket: None, base: Some(ballot) };
+    let motion = Motion::Accept(version, record.into(), Some(Arc::new(annex)), Some(terms));
     let key = Key::new("k", "").expect("a key");
     let sent = AskAcceptor { keyspace: KeyspaceId(1), key, motion: motion.clone() }.into_wire();
     let Some(operation::Kind::AcceptAnnexed(body)) = sent.kind else { panic!("{sent:?}") };

@@ -13,6 +13,10 @@ pub const CAS_RECEIPT_VERSIONS: u64 = 4;
 pub const CAS_RECEIPTS_IN_DOUBT: usize = 1_024;
 /// After this time no node sends writes to a coordinator that has stopped, because their connections have been found dead.
 pub const CAS_TAKEOVER: Duration = Duration::from_secs(2);
+/// The same after a quiet key was written, because several replicas may have begun to coordinate it at the same moment.
+pub const CAS_AWAKENING: Duration = Duration::from_millis(250);
+/// Any home replica coordinates a key that has not been written for this long.
+pub const CAS_QUIET: Duration = Duration::from_secs(1);
 /// The most receipts that a `cas` key keeps for all of `REQUEST_MEMORY`. Each write of the key stores them again.
 pub const CAS_PINNED_RECEIPTS: usize = 1_024;
 /// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
@@ -34,6 +38,8 @@ pub const TRANSACTION_KEYS: usize = 100;
 pub const HOLD_WAIT: Duration = Duration::from_millis(100);
 /// The most writes that wait there. The rest of a version stays free for the release.
 pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
+/// How often a replica looks whether the runners of its holds are still there. No hold is ended sooner than this.
+pub const HOLD_LOOK: Duration = Duration::from_millis(25);
 /// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
 

@@ -179,6 +179,7 @@ pub enum Command {
     /// Plain puts and deletes too.
     Write(CasWrite),
     /// Judges a write. If it would take effect, the key is held, and the effect waits for the release. It needs level 13.
+    /// A second one of the same holder replaces the effect.
     Hold { write: CasWrite, holder: Holder, waits: bool },
     /// It needs level 13.
     Release(Release),
@@ -230,6 +231,7 @@ pub struct CommandResult {
     pub outcome: Result<Outcome, Obstacle>,
     /// What the key holds after the command, if that gets the value, or its outcome is [`Outcome::Unchanged`].
     /// Otherwise, and for a refused hold, a release and each command with a reply, it is [`Register::ABSENT`].
+    /// But a hold that names its runner always tells a stamp here, which its commit must exceed.
     pub found: Register,
     /// Set if [`Command::has_reply`], and the command has run now or its receipt has the reply.
     pub reply: Option<ProgramReply>,

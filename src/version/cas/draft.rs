@@ -3,13 +3,13 @@
 //! Invariants:
 //! 1. Each write that takes effect gets a greater stamp than the one before.
 //! 2. No command sees a value that has expired.
-//! 3. Only the release of its holder changes a held key.
+//! 3. Only the release of its holder changes a held key, and only that holder replaces its hold.
 
 use std::sync::Arc;
 
 use super::annex::{Annex, Topic};
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
-use super::holder::{Holder, Release};
+use super::holder::{Fate, Holder, Release};
 use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
@@ -55,13 +55,15 @@ pub struct Draft {
     decoded: Decoded,
     receipts: Receipts,
     annex: Annex,
-    omits_checksums: bool,
+    has_older_releases: bool,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
     interpreter: Interpreter,
     /// The reply of the command that has just run.
     reply: Option<ProgramReply>,
+    /// Those whose releases have run.
+    released: Vec<Holder>,
 }
 
 impl Draft {
@@ -74,12 +76,13 @@ impl Draft {
             decoded: Decoded::default(),
             receipts: receipts.next(now.mono),
             annex: Annex::default(),
-            omits_checksums: false,
+            has_older_releases: false,
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: false,
             interpreter: Interpreter::default(),
             reply: None,
+            released: Vec::new(),
         };
         draft.expire();
         draft
@@ -91,8 +94,9 @@ impl Draft {
     }
 
     /// Must be set below level 14. An older node would pass the checksum in the outcome of a get-and-touch to its client, as a sum.
-    pub fn omitting_checksums(self, omits_checksums: bool) -> Draft {
-        Draft { omits_checksums, ..self }
+    /// And it expects that receipts are dropped in their order.
+    pub fn for_older_releases(self, has_older_releases: bool) -> Draft {
+        Draft { has_older_releases, ..self }
     }
 
     /// Carries out one command. See [`Receipts::find`] for `sent_in`.
@@ -111,14 +115,15 @@ impl Draft {
         let outcome = match command {
             Command::Read => Ok(Outcome::Unchanged),
             Command::Write(write) => self.write_once(write, None, sent_in),
-            Command::Hold { write, holder, .. } => self.write_once(write, Some(*holder), sent_in),
+            Command::Hold { write, holder, waits } => self.hold_once(write, *holder, *waits, sent_in),
             Command::Release(release) => Ok(self.release(*release)),
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
+        let untold = Register { stamp: self.stamp_of_hold(command), ..Register::ABSENT };
         if command.has_reply() {
             let reply = self.reply.take().or_else(|| CommandResult::of_receipt(outcome.ok()?).reply);
-            return CommandResult { outcome, found: Register::ABSENT, reply };
+            return CommandResult { outcome, found: untold, reply };
         }
         let tells_value = match command {
             Command::Read => true,
@@ -128,8 +133,20 @@ impl Draft {
             Command::Hold { write, .. } => write.mutation == Mutation::Get && outcome.is_ok(),
             Command::Release(_) => false,
         };
-        let found = if tells_value { self.register.clone() } else { Register::ABSENT };
+        let found = if tells_value { self.register.clone() } else { untold };
         CommandResult { outcome, found, reply: None }
+    }
+
+    /// The stamp that the commit of this command's transaction must exceed. It is 0 for all other commands.
+    fn stamp_of_hold(&self, command: &Command) -> Stamp {
+        match (command, &self.register.hold) {
+            (Command::Hold { holder, .. }, Some(hold))
+                if holder.run_by.is_some() && hold.holder.is(holder) =>
+            {
+                hold.change.as_ref().map_or(self.register.stamp, |change| change.stamp)
+            }
+            _ => Stamp::default(),
+        }
     }
 
     /// Like [`Draft::run`], but a command that would need more room on the disks changes nothing, and has no result.
@@ -161,7 +178,8 @@ impl Draft {
     /// Drops the receipts that are over the limits, and returns what the version has no room for. Call it after the last command.
     pub fn split_off_annex(&mut self, footing: Footing) -> Annex {
         let count = if footing == Footing::Settled { CAS_RECEIPTS } else { CAS_RECEIPTS_IN_DOUBT };
-        let dropped = self.receipts.trim_to(count, CAS_RECEIPT_VERSIONS);
+        let now = if self.has_older_releases { WallMs(0) } else { self.now.wall.earliest };
+        let dropped = self.receipts.trim_at(now, count, CAS_RECEIPT_VERSIONS);
         let mut annex = std::mem::take(&mut self.annex);
         if footing != Footing::Undecided {
             for receipt in dropped {
@@ -201,7 +219,7 @@ impl Draft {
         if let Some(earlier) = self.receipts.find(write.attempt, fingerprint, sent_in)? {
             return Ok(earlier);
         }
-        if let Some(other) = self.register.holder() {
+        if let Some(other) = self.register.holder().filter(|other| Some(*other) != holder) {
             return Err(Obstacle::Held(other));
         }
         let is_allowed = write.condition.as_ref().is_none_or(|condition| condition.holds(&self.register));
@@ -212,6 +230,28 @@ impl Draft {
         };
         self.is_changed |= self.receipts.add(write.attempt, fingerprint, outcome);
         Ok(outcome)
+    }
+
+    /// Keeps a hold from taking the key after its runner has gone on, because nobody would release it for seconds.
+    fn hold_once(
+        &mut self,
+        write: &CasWrite,
+        holder: Holder,
+        waits: bool,
+        sent_in: Option<Serial>,
+    ) -> Result<Outcome, Obstacle> {
+        // It has waited for the key, and its runner has given up meanwhile.
+        if self.released.iter().any(|released| released.is(&holder)) {
+            return Err(Obstacle::Forgotten);
+        }
+        let outcome = self.write_once(write, Some(holder), sent_in);
+        let is_last_sending = !waits && !write.attempt.is_first;
+        if is_last_sending && holder.run_by.is_some() && matches!(outcome, Err(Obstacle::Held(_))) {
+            // If the first sending still arrives, it finds its id taken.
+            let other = write.fingerprint().map(|byte| !byte);
+            self.is_changed |= self.receipts.add(write.attempt, other, Outcome::Unchanged);
+        }
+        outcome
     }
 
     /// Runs a write, and moves its effect into a hold. The key is held exactly if [`Outcome::has_effect`].
@@ -233,12 +273,16 @@ impl Draft {
         outcome
     }
 
-    fn release(&mut self, Release { holder, applies }: Release) -> Outcome {
+    fn release(&mut self, Release { holder, fate }: Release) -> Outcome {
         // The hold may be on a minority that this round has not heard. Without a newer version, a repair would spread it.
         self.is_changed = true;
-        let hold = self.register.hold.take_if(|hold| hold.holder == holder);
-        if applies && let Some(change) = hold.and_then(|hold| hold.change.clone()) {
+        self.released.push(holder);
+        let hold = self.register.hold.take_if(|hold| hold.holder.is(&holder));
+        if fate != Fate::Dropped
+            && let Some(change) = hold.and_then(|hold| hold.change.clone())
+        {
             let PendingChange { stamp, payload, kind, expires_at } = change;
+            let stamp = if let Fate::AppliedAt(commit) = fate { commit.max(stamp) } else { stamp };
             self.register = Register { stamp, payload, kind, expires_at, hold: None };
         }
         self.expire();
@@ -259,7 +303,7 @@ impl Draft {
             }
             (Mutation::GetAndTouch, Some(value)) => {
                 // Two coordinators can give this write the same stamp on different values. Their annexes must not be mixed up.
-                let sum = if self.omits_checksums { 0 } else { i64::from_be_bytes(hash::of(value)) };
+                let sum = if self.has_older_releases { 0 } else { i64::from_be_bytes(hash::of(value)) };
                 let stamp = self.set_typed(self.register.kind, Payload::Value(value.clone()), anew);
                 return Outcome::Applied { stamp, sum };
             }

@@ -11,9 +11,13 @@
 //!    versions that this process has made. So it can be slow, but no step of a wall clock shortens it.
 //! 4. The receipt of a Redis command or of the write of an item has its reply, or only a digest of a long one. So receipts stay small.
 //!    The long reply goes into the annex of the version (`annex.rs`), and so does the outcome of a receipt that is dropped early.
+//! 5. An id that a node has made says when that node stops repeating it. After that time its receipt is dropped by rule 1, however
+//!    few the key has. So a key that is written every few seconds carries a few receipts, and not `CAS_RECEIPTS`.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::Error as _;
@@ -23,19 +27,25 @@ use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
 use crate::types::ids::{Nonce, RequestId};
-use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, REQUEST_MEMORY};
-use crate::types::time::{ClockReading, WallMs};
+use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, REQUEST_MEMORY};
+use crate::types::time::{ClockReading, WallMs, millis};
 use crate::version::hlc::Stamp;
 
 /// The first two bytes of a timed request id. Six bytes of time follow.
 const TIMED_ID: u128 = 0x51C5;
+/// The same for an id that a node has made. Its time is that of rule 5.
+const NODE_ID: u128 = 0x51C6;
 /// Later times, from the year 2248 on, show that an id has the two bytes only by chance.
 const TIME_BITS: u32 = 43;
 
+fn time_after(prefix: u128, id: u128) -> Option<WallMs> {
+    let time = (id >> 64) as u64 & ((1 << 48) - 1);
+    (id >> 112 == prefix && time >> TIME_BITS == 0).then_some(WallMs(time))
+}
+
 /// When a request id was made, if it is a timed one.
 pub fn time_of(id: RequestId) -> Option<WallMs> {
-    let time = (id.0 >> 64) as u64 & ((1 << 48) - 1);
-    (id.0 >> 112 == TIMED_ID && time >> TIME_BITS == 0).then_some(WallMs(time))
+    time_after(TIMED_ID, id.0)
 }
 
 /// Which sending of a write this is.
@@ -50,8 +60,16 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    /// The first attempt of a write without a client's id, which its node repeats for `timeout` at most.
+    pub fn of_node(now: WallMs, timeout: Duration, random: u64) -> Attempt {
+        // A dropped receipt also refuses the repeats of all earlier writes, and those may have more time than this one.
+        let until = now.0.saturating_add(millis(timeout.max(ANNEX_LIFE))) & ((1 << 48) - 1);
+        let id = RequestId(NODE_ID << 112 | u128::from(until) << 64 | u128::from(random));
+        Attempt { id, id_time: Some(now), is_first: true }
+    }
+
     /// The time under which the receipt may be dropped. `None` if it must be pinned.
-    pub(super) fn droppable(self) -> Option<WallMs> {
+    pub fn droppable(self) -> Option<WallMs> {
         self.id_time.filter(|_| self.is_first)
     }
 }
@@ -167,6 +185,16 @@ struct Origin {
     age_ms: u64,
 }
 
+impl Origin {
+    fn greatest_with(self, other: Origin) -> Origin {
+        Origin {
+            id_time: self.id_time.max(other.id_time),
+            serial: self.serial.max(other.serial),
+            age_ms: self.age_ms.max(other.age_ms),
+        }
+    }
+}
+
 /// The outcome of one write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Receipt {
@@ -273,20 +301,30 @@ impl Receipts {
         is_needed
     }
 
-    /// Keeps the pinned receipts, the latest `count` others, and all of the latest `versions`. Any numbers are safe. Returns those
-    /// of the dropped receipts for which a sender may still wait.
+    /// Does the same as [`Receipts::trim_at`] while no receipt is old.
     pub fn trim_to(&mut self, count: usize, versions: u64) -> Vec<Receipt> {
-        let mut surplus = (self.kept.len() - self.pinned()).saturating_sub(count);
+        self.trim_at(WallMs(0), count, versions)
+    }
+
+    /// Keeps the pinned receipts, all of the latest `versions`, and at most the latest `count` others. Of those that nobody should
+    /// await any more it keeps fewer. Any numbers are safe. Returns the dropped receipts for which a sender may still wait.
+    pub fn trim_at(&mut self, now: WallMs, count: usize, versions: u64) -> Vec<Receipt> {
+        let mut left = self.kept.len() - self.pinned();
         let mut awaited = Vec::new();
         self.kept.retain(|receipt| {
             let origin = receipt.origin;
             let is_recent = self.serial.0.saturating_sub(origin.serial.0) < versions;
-            if surplus == 0 || is_recent || origin.id_time.is_none() {
+            let Some(made) = origin.id_time.filter(|_| !is_recent) else { return true };
+            let most = match time_after(NODE_ID, receipt.id) {
+                Some(until) if until < now => 0,
+                _ if made.0.saturating_add(millis(ANNEX_LIFE)) < now.0 => count.min(CAS_RECEIPTS),
+                _ => count,
+            };
+            if left <= most {
                 return true;
             }
-            surplus -= 1;
-            let id_time = origin.id_time.max(self.dropped.and_then(|dropped| dropped.id_time));
-            self.dropped = Some(Origin { id_time, ..origin });
+            left -= 1;
+            self.dropped = Some(self.dropped.map_or(origin, |dropped| dropped.greatest_with(origin)));
             if u128::from(self.age_ms.saturating_sub(origin.age_ms)) <= ANNEX_LIFE.as_millis() {
                 awaited.push(*receipt);
             }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::holder::Holder;
 use super::receipts::Receipts;
 use crate::types::ids::{MapVersion, Nonce};
-use crate::types::time::WallMs;
+use crate::types::limits::CAS_QUIET;
+use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
 use crate::version::payload::Payload;
@@ -43,6 +44,13 @@ impl fmt::Display for CasBallot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}.{}", self.epoch, self.number.0, self.process, self.sequel)
     }
+}
+
+/// Names the time between two fences of one replica (rule 19 of `src/quorum/cas/mod.rs`). It is never stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct VoterTicket {
+    pub process: Nonce,
+    pub fences: u64,
 }
 
 /// The part of a version that clients see.
@@ -128,6 +136,20 @@ impl Register {
     /// Whether a tombstone must be decided before anybody is answered.
     pub fn has_expired(&self, now: WallMs) -> bool {
         self.hold.is_none() && self.expires_at.is_some_and(|at| at <= now)
+    }
+
+    /// Whether the key has not been written lately, and is not held.
+    pub fn is_quiet(&self, now: WallMs) -> bool {
+        self.hold.is_none() && now.0.saturating_sub(self.stamp.wall().0) >= millis(CAS_QUIET)
+    }
+
+    /// The value in a hold whose transaction may be acknowledged before its release.
+    pub fn pending_value(&self) -> Option<&Bytes> {
+        let hold = self.hold.as_ref().filter(|hold| hold.holder.run_by.is_some())?;
+        match &hold.change.as_ref()?.payload {
+            Payload::Value(value) => Some(value),
+            Payload::Tombstone => None,
+        }
     }
 
     pub fn holder(&self) -> Option<Holder> {

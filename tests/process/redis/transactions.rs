@@ -1,5 +1,7 @@
 //! Commands, transactions and scripts on several keys.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{Resp, start};
 
 const INCR_BOTH: &str = "EVAL \"redis.call('incr', KEYS[2]) return redis.call('incr', KEYS[1])\"";
@@ -112,4 +114,35 @@ fn concurrent_transfers_through_all_nodes_apply_once_and_keep_the_sum() {
         }
     });
     assert_eq!(client.ask("MGET a b"), "*2 82 18");
+}
+
+#[test]
+fn a_script_and_a_block_succeed_beside_clients_that_count_on_their_key() {
+    const ROUNDS: usize = 10;
+    let cluster = start(3, "");
+    let is_done = AtomicBool::new(false);
+    let count = |node| {
+        let mut client = Resp::to(node);
+        std::iter::repeat_with(|| client.ask("INCR total"))
+            .take_while(|_| !is_done.load(Ordering::Relaxed))
+            .count()
+            + 1
+    };
+    let mut client = Resp::to(&cluster.nodes[0]);
+    let (replies, counted) = std::thread::scope(|scope| {
+        let counters = [1, 2].map(|at| {
+            scope.spawn({
+                let node = &cluster.nodes[at];
+                move || count(node)
+            })
+        });
+        let script = format!("{INCR_BOTH} 2 mine total");
+        let replies = Vec::from_iter(
+            (0..ROUNDS).map(|_| [client.ask(&script), exec(&mut client, "INCR total; INCR mine")]),
+        );
+        is_done.store(true, Ordering::Relaxed);
+        (replies, counters.map(|counter| counter.join().unwrap()))
+    });
+    assert_eq!(client.ask("INCRBY mine 0"), format!(":{}", 2 * ROUNDS), "{replies:?}");
+    assert_eq!(client.ask("INCRBY total 0"), format!(":{}", 2 * ROUNDS + counted[0] + counted[1]));
 }

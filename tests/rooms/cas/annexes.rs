@@ -69,6 +69,9 @@ impl Key {
                         self.annexes.push(annex);
                         events.extend([1, 2].map(|node| heard(poll, node, Response::Accepted)));
                     }
+                    Effect::PrepareOwn(..) | Effect::AcceptQuickly(..) | Effect::AcceptOwn(_) => {
+                        unreachable!("no plan is quick")
+                    }
                     Effect::Decided => {}
                     Effect::Answer(_, answer) => results.push(answer.expect("it is decided").result),
                 }
@@ -85,6 +88,7 @@ impl Key {
             ballot: ballot(self.ballots),
             low_water: BallotNumber(0),
             has_room: true,
+            quick: None,
             voters: Tally::new([1, 2, 3].map(NodeId), 2),
             moment: Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(1), mono },
             random: 0,
@@ -182,7 +186,7 @@ fn two_coordinators_that_touch_different_values_use_different_topics() {
 
 #[test]
 fn beside_older_nodes_a_get_and_touch_has_no_sum_and_no_annex() {
-    let mut key = Key { machine: Proposer::default().omitting_checksums(true), ..Key::default() };
+    let mut key = Key { machine: Proposer::default().for_older_releases(true), ..Key::default() };
     let results = key.run([write(Mutation::Put("a".into()), 1), write(Mutation::GetAndTouch, 2)]);
     assert!(matches!(results[1].outcome, Ok(Outcome::Applied { sum: 0, .. })));
     assert!(key.annexes.iter().all(Annex::is_empty));

@@ -116,6 +116,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
             ballot: ballot(2),
             low_water: BallotNumber(0),
             has_room: true,
+            quick: None,
             voters,
             moment: NOW,
             random: 0,

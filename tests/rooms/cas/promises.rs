@@ -48,7 +48,7 @@ fn nothing_below_a_promise_is_accepted_whatever_is_forgotten() {
                     );
                     // The storage refuses some writes.
                     let written = (is_allowed && random.random_bool(0.8)).then_some(ballot);
-                    promises.end_accept(written);
+                    promises.end_accept(keys[key], written);
                     stored[key] = written.or(stored[key]);
                     accepted += usize::from(is_allowed);
                 }

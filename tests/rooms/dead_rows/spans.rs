@@ -197,7 +197,7 @@ fn a_cas_row_is_left_out_only_if_it_is_a_tombstone_with_a_vote_of_this_epoch() {
     assert_eq!(left_out(deleted.clone(), &[2, 3, 2]), [10, 0, 10]);
     assert_eq!(left_out(CasVersion { is_vote: false, ..deleted.clone() }, &[2]), [0]);
     assert_eq!(left_out(CasVersion { register: expired, ..deleted.clone() }, &[2]), [0]);
-    let hold = Hold { holder: Holder { token: Token([0; 16]), attempt: AttemptId(1) }, change: None };
+    let hold = Hold { holder: Holder::named(Token([0; 16]), AttemptId(1)), change: None };
     let held = Register { hold: Some(hold.into()), ..Register::ABSENT };
     assert_eq!(left_out(CasVersion { register: held, ..deleted }, &[2]), [0]);
 }

@@ -1,13 +1,15 @@
 //! The words of the scripts for a replica of a `cas` key: the real promises, partition copy and merge, joined as the
 //! node joins them. `cas.rs` explains ballots and versions. The node is n2, of the owners n1, n2 and n3 in epoch 1.
+//! `quick 1.5.0:7 1.3.0 fences=0` asks for a quick vote, with the ballot of the base and a ticket.
 
+use quoral::quorum::cas::messages::{Response, Terms};
 use quoral::replica::promises::{KeyHash, Promised, Promises};
 use quoral::ring::transition::assignment::Assignment;
 use quoral::ring::transition::partition_copy::{Event, PartitionCopy};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::stake::Stake;
-use quoral::types::ids::MapVersion;
-use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use quoral::types::ids::{MapVersion, Nonce};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, VoterTicket};
 
 use super::cas::{ballot, show_version, version};
 use super::*;
@@ -57,7 +59,7 @@ impl Acceptor {
 
     fn write(&mut self) {
         let Some(version) = self.writing.take() else { return };
-        self.promises.end_accept(Some(version.ballot));
+        self.promises.end_accept(self.key, Some(version.ballot));
         self.stored = Some(version);
         self.show_stored("voted");
     }
@@ -98,6 +100,22 @@ impl Acceptor {
             ["accept", text] => {
                 self.check(text)?;
                 self.write();
+            }
+            ["quick", text, base, fences] => {
+                let ticket = VoterTicket {
+                    process: Nonce(0),
+                    fences: fences["fences=".len()..].parse().expect("a number"),
+                };
+                let terms = Terms { ticket: Some(ticket), base: (base != "none").then(|| ballot(base)) };
+                self.prepare(now, self.key, version(text).expect("a version").ballot)?;
+                if let Some(refusal) =
+                    terms.refusal(Response::Promised(self.stored.clone()), self.promises.ticket(Nonce(0)))
+                {
+                    let Response::Declined(ticket) = refusal else { panic!("{refusal:?}") };
+                    self.promises.bar(now, self.key, version(text).expect("a version").ballot);
+                    return Err(format!("declined fences={}", ticket.fences));
+                }
+                self.step(now, &["accept", text])?;
             }
             ["copy", text] => {
                 let copy = version(text).and_then(|vote| Record::Cas(vote).without_vote()).expect("a vote");

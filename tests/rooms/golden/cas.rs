@@ -4,6 +4,7 @@
 //! number. `:copy` or `:expires=100` may follow. `none` is a missing record, and `sent` the last version that the coordinator sent.
 //! A write is `add 1 id=3`, `set 7 id=3` or `redis incr,k id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`.
 //! The id is also its time. With `hold=1` the write is a hold of attempt 1, which `apply hold=1` or `drop hold=1` releases.
+//! `apply hold=1 at=9` has a commit stamp. With `own` a node has made the id, at the time `id=`.
 
 use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
@@ -14,15 +15,17 @@ use quoral::types::time::{ClockReading, WallRange};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Footing, Moment};
-use quoral::version::cas::holder::{AttemptId, Holder, Release, Token};
+use quoral::version::cas::holder::{AttemptId, Fate, Holder, Release, RunBy, Token};
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
-use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register, VoterTicket};
 
 use super::*;
 
 const DEADLINE: Mono = Mono(5_000);
+/// That of a command with the word `patient`.
+const LATE_DEADLINE: Mono = Mono(5_000_000);
 
 fn number(words: &[&str], name: &str) -> Option<u64> {
     options(words).get(name).map(|text| text.parse().expect("a number"))
@@ -56,11 +59,17 @@ pub fn version(text: &str) -> Option<Arc<CasVersion>> {
 }
 
 fn command(words: &[&str]) -> Command {
-    let holder =
-        number(words, "hold").map(|attempt| Holder { token: Token([0; 16]), attempt: AttemptId(attempt) });
+    let run_by = RunBy { node: node("n1"), process: Nonce(1), began: WallMs(0), timeout: Duration::ZERO };
+    let holder = number(words, "hold").map(|attempt| Holder {
+        token: Token([0; 16]),
+        attempt: AttemptId(attempt),
+        run_by: Some(run_by),
+    });
     let mutation = match *words {
         [verb @ ("apply" | "drop"), ..] => {
-            return Command::Release(Release { holder: holder.expect("hold="), applies: verb == "apply" });
+            let applied = number(words, "at").map_or(Fate::Applied, |at| Fate::AppliedAt(Stamp(at)));
+            let fate = if verb == "apply" { applied } else { Fate::Dropped };
+            return Command::Release(Release { holder: holder.expect("hold="), fate });
         }
         ["check", ..] => Mutation::Check,
         ["get", ..] => return Command::Read,
@@ -81,10 +90,15 @@ fn command(words: &[&str]) -> Command {
         .map(|old| if old == "absent" { Precondition::Absent } else { Precondition::Value(old.into()) });
     let id = number(words, "id").expect("a write has an id");
     let id_time = (!words.contains(&"untimed")).then_some(WallMs(id));
-    let attempt = Attempt { id: RequestId(id.into()), id_time, is_first: !words.contains(&"repeat") };
+    let id = if words.contains(&"own") {
+        Attempt::of_node(WallMs(id), Duration::ZERO, 0).id
+    } else {
+        RequestId(id.into())
+    };
+    let attempt = Attempt { id, id_time, is_first: !words.contains(&"repeat") };
     let write = CasWrite { mutation, condition, ttl_ms: number(words, "ttl"), attempt };
     match holder {
-        Some(holder) => Command::Hold { write, holder, waits: true },
+        Some(holder) => Command::Hold { write, holder, waits: !words.contains(&"at-once") },
         None => Command::Write(write),
     }
 }
@@ -140,6 +154,7 @@ struct ProposerScript {
 }
 
 /// The owners are n1, n2 and n3. `begin` names others with `owners=`, and a second list with `next=`. With `full` they have no room.
+/// With `quick` the coordinator is n1, and may ask for quick votes.
 pub fn proposer(_: &[&str]) -> Box<dyn Scripted> {
     Box::<ProposerScript>::default()
 }
@@ -158,6 +173,7 @@ impl ProposerScript {
                     ballot: ballot(text),
                     low_water,
                     has_room: !words.contains(&"full"),
+                    quick: words.contains(&"quick").then(|| node("n1")),
                     voters,
                     moment: moment(now, words),
                     random: 0,
@@ -167,11 +183,19 @@ impl ProposerScript {
             ["promised", from, text] => heard(from, Response::Promised(version(text))),
             ["accepted", from] => heard(from, Response::Accepted),
             ["outbid", from] => heard(from, Response::Outbid(BallotNumber(0))),
+            ["declined", from] => {
+                heard(from, Response::Declined(VoterTicket { process: Nonce(0), fences: 0 }))
+            }
+            ["failed", from] => Event::Heard(self.poll, node(from), None),
             ["full", from] => Event::Full(self.poll, node(from)),
             ["alarm"] => Event::Alarm,
             _ => {
                 self.commands += 1;
-                Event::Submit(CommandId(self.commands), command(words), DEADLINE)
+                Event::Submit(
+                    CommandId(self.commands),
+                    command(words),
+                    if words.contains(&"patient") { LATE_DEADLINE } else { DEADLINE },
+                )
             }
         }
     }
@@ -187,6 +211,16 @@ impl ProposerScript {
                 let version = self.sent.insert(version);
                 format!("accept {} stamp={}", show_version(version), version.register.stamp.0)
             }
+            Effect::PrepareOwn(poll, ballot) => {
+                self.poll = poll;
+                format!("prepare-own {}", show_ballot(ballot))
+            }
+            Effect::AcceptQuickly(poll, version, _, base) => {
+                self.poll = poll;
+                let base = base.map_or("none".into(), show_ballot);
+                format!("accept-quickly {} base={base}", show_version(self.sent.insert(version)))
+            }
+            Effect::AcceptOwn(_) => "accept-own".into(),
             Effect::Decided => "decided".into(),
             Effect::Answer(id, Ok(decision)) => format!("answer {} {}", id.0, show_result(&decision.result)),
             Effect::Answer(id, Err(applied)) => format!("answer {} failed applied={applied:?}", id.0),

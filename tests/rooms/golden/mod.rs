@@ -147,7 +147,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 37] = [
+const MACHINES: [(&str, Begin); 38] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -178,6 +178,7 @@ const MACHINES: [(&str, Begin); 37] = [
     ("cas-get", cas::get),
     ("receipts", cas::receipts),
     ("runner", transaction::runner),
+    ("opening-runner", transaction::opening_runner),
     ("finisher", transaction::finisher),
     ("census", whole::census),
     ("notes", whole::notes),

@@ -1,12 +1,16 @@
 //! The words of the scripts for transactions on the keys `a` and `b`.
 //!
 //! `found open attempt=1 stamp=5` is a record of the ledger, perhaps with `finished` or `other-request`. The runner's attempts count from 1.
+//! With `at=9` it has a commit stamp, and `bans=1,2` are its bans. `held:7` is a hold that tells the stamp 7.
 
 use quoral::quorum::transaction::finisher::{self, Finisher, Goal, MetHold};
 use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State, Swap};
-use quoral::quorum::transaction::runner::{Answer, Effect, Event, HoldState, Plan, Runner};
+use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
+use quoral::quorum::transaction::opening_runner::OpeningRunner;
+use quoral::quorum::transaction::runner::Runner;
+use quoral::types::ids::Nonce;
 use quoral::types::key::Key;
-use quoral::version::cas::holder::{AttemptId, Token};
+use quoral::version::cas::holder::{AttemptId, Fate, Holder, RunBy, Token};
 use quoral::version::cas::receipts::Outcome;
 
 use super::*;
@@ -38,6 +42,10 @@ fn entry(words: &[&str]) -> Entry {
         runner: node("n1"),
         began: WallMs(0),
         timeout: Duration::from_secs(5),
+        commit_stamp: options(words).contains_key("at").then(|| Stamp(number(words, "at"))),
+        bans: options(words).get("bans").map_or(Vec::new(), |bans| {
+            bans.split(',').map(|attempt| AttemptId(attempt.parse().expect("a number"))).collect()
+        }),
     }
 }
 
@@ -57,6 +65,7 @@ fn show_call(call: &Call) -> String {
         Call::Read => "look up".into(),
         Call::Swap(Swap { replaces, entry }) => {
             let verb = match entry.state {
+                State::Aborted if !entry.bans.is_empty() => "keep",
                 _ if entry.is_finished() => "finish",
                 State::Open => "open",
                 State::Committed(_) => "commit",
@@ -64,30 +73,53 @@ fn show_call(call: &Call) -> String {
                 State::Aborted => "abort",
             };
             let condition = replaces.map_or("absent".into(), |stamp| format!("stamp={}", stamp.0));
-            format!("{verb} attempt={} if {condition}", entry.attempt.0)
+            let at = entry.commit_stamp.map_or(String::new(), |stamp| format!(" at={}", stamp.0));
+            let bans = String::from_iter(entry.bans.iter().map(|ban| format!(" ban={}", ban.0)));
+            format!("{verb} attempt={}{at}{bans} if {condition}", entry.attempt.0)
         }
         Call::Release(keys, release) => {
             let keys =
                 Vec::from_iter(keys.iter().map(|held| held.key.partition_key().escape_ascii().to_string()));
-            let verb = if release.applies { "apply" } else { "drop" };
+            let verb = match release.fate {
+                Fate::Dropped => "drop".into(),
+                Fate::Applied => "apply".into(),
+                Fate::AppliedAt(stamp) => format!("apply at={}", stamp.0),
+            };
             format!("{verb} {} attempt={}", keys.join(","), release.holder.attempt.0)
         }
     }
 }
 
 fn hold_state(word: &&str) -> HoldState {
-    match *word {
-        "held" => HoldState::Judged(Outcome::Applied { stamp: Stamp(1), sum: 0 }),
-        "refused" => HoldState::Judged(Outcome::Unchanged),
+    let (word, stamp) =
+        word.split_once(':').map_or((*word, 1), |(word, stamp)| (word, stamp.parse().expect("a stamp")));
+    match word {
+        "held" => HoldState::Judged(Outcome::Applied { stamp: Stamp(stamp), sum: 0 }, Stamp(stamp)),
+        "checked" => HoldState::Judged(Outcome::Applied { stamp: Stamp(0), sum: 0 }, Stamp(stamp)),
+        "refused" => HoldState::Judged(Outcome::Unchanged, Stamp(0)),
         "busy" => HoldState::Wanted,
+        "crossed" => HoldState::Crossed,
         "unknown" => HoldState::Failed(Applied::Maybe),
         other => panic!("not the state of a hold: {other}"),
     }
 }
 
+/// The plan may have `dynamodb`, `unnamed`, `feed`, `amended` and `wall=`.
 pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
+    any_runner(plan, Runner::new)
+}
+
+pub fn opening_runner(plan: &[&str]) -> Box<dyn Scripted> {
+    any_runner(plan, OpeningRunner::new)
+}
+
+fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
+    plan: &[&str],
+    new: fn(Plan) -> M,
+) -> Box<dyn Scripted> {
     let event = |words: &[&str]| match words {
         ["start"] => Event::Start,
+        ["doubt"] => Event::Doubt,
         ["failed"] => Event::Called(None),
         ["keys", states @ ..] => Event::Asked(states.iter().map(hold_state).collect()),
         _ => Event::Called(Some(call_result(words))),
@@ -97,6 +129,7 @@ pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
         Effect::Ask { positions, holder, waits } => {
             format!("ask {} attempt={} waits={waits}", KEYS[positions.clone()].join(","), holder.attempt.0)
         }
+        Effect::Amend(holder) => format!("amend attempt={}", holder.attempt.0),
         Effect::Answer(Answer::Committed(_)) => "answer committed".into(),
         Effect::Answer(Answer::Refused(_)) => "answer refused".into(),
         Effect::Answer(other) => format!("answer {other:?}"),
@@ -105,25 +138,39 @@ pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
     Script::boxed(
         event,
         effect,
-        Runner::new(Plan {
+        new(Plan {
             token: TOKEN,
-            entry: Entry { began: WallMs(number(plan, "wall")), ..entry(&["open"]) },
+            entry: Entry {
+                began: WallMs(number(plan, "wall")),
+                is_named: !plan.contains(&"unnamed"),
+                ..entry(&["open"])
+            },
             began: Mono(0),
+            process: Nonce(1),
             is_id_final,
+            awaits_releases: plan.contains(&"feed"),
+            is_amended: plan.contains(&"amended"),
         }),
     )
 }
 
-/// With `attempt=` it has met a hold on `a`, and otherwise it is the job. `age=` is in milliseconds.
+/// With `attempt=` it has met a hold on `a`, and otherwise it is the job. `age=` is in milliseconds. With `opened` the hold
+/// names no runner.
 pub fn finisher(plan: &[&str]) -> Box<dyn Scripted> {
     let age = number(plan, "age");
     let away = options(plan).get("away").map(|away| node(away)).into_iter().collect();
+    let run_by =
+        RunBy { node: node("n1"), process: Nonce(1), began: WallMs(0), timeout: Duration::from_secs(5) };
     let goal = match number(plan, "attempt") {
         0 => Goal::All(Duration::from_millis(age)),
         attempt => Goal::Key(MetHold {
             key: participant("a"),
-            attempt: AttemptId(attempt),
-            is_read: plan.contains(&"reads"),
+            holder: Holder {
+                token: TOKEN,
+                attempt: AttemptId(attempt),
+                run_by: (!plan.contains(&"opened")).then_some(run_by),
+            },
+            may_abort: !plan.contains(&"reads"),
             now: WallMs(age),
             away,
         }),

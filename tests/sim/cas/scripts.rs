@@ -178,15 +178,29 @@ fn one_wrong_clock_ends_no_value_early_whichever_nodes_restart() {
 }
 
 #[test]
-fn a_first_write_takes_two_round_trips_and_the_next_takes_one() {
+fn only_the_first_write_of_a_node_needs_promises_and_a_busy_key_keeps_its_coordinator() {
     apart!();
     play(|stage, [a, b, c]| {
+        // Its quick votes are declined, because it has no tickets yet.
         let stamp = stage.write(a, request(Put(1)));
-        assert_eq!(stage.rounds(a), (1, 1));
+        assert_eq!(stage.rounds(a), (1, 2));
         stage.write(b, request(Put(2)).when(Condition::Stamp(stamp)));
         stage.wait_out(Stage::unequal).unwrap();
         assert_eq!(stage.read(c), Some(2));
-        assert_eq!([a, b, c].map(|node| stage.rounds(node)), [(1, 2), (0, 0), (0, 0)]);
+        assert_eq!([a, b, c].map(|node| stage.rounds(node)), [(1, 3), (0, 0), (0, 0)]);
+    });
+}
+
+#[test]
+fn a_key_whose_condition_keeps_failing_keeps_its_coordinator_too() {
+    apart!();
+    play(|stage, [a, b, _]| {
+        stage.write(a, request(Put(1)));
+        stage.cluster.run_for(1_500);
+        for _ in 0..4 {
+            assert!(matches!(stage.ask(b, request(Put(2)).when(Condition::Absent)), Answer::Unchanged(_)));
+        }
+        assert_eq!(stage.rounds(b), (1, 0), "it has coordinated only while the key was quiet");
     });
 }
 

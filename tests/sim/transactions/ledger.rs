@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
 use quoral::telemetry::workers::Work;
@@ -9,7 +10,7 @@ use quoral::types::limits::REQUEST_MEMORY;
 use quoral::types::time::millis;
 
 use crate::cas::client::KEYSPACE;
-use crate::cas::stage::setup;
+use crate::cas::stage::{Stage, setup};
 use crate::check::state::holding;
 use crate::cluster::{Cluster, Setup, Weather};
 use crate::keyspaces::channel;
@@ -55,4 +56,26 @@ fn an_expired_record_answers_repeats_and_is_purged_soon_after_ten_minutes() {
     assert_eq!(holding(&*cluster.hosts[0].storage).len(), 3, "two keys and the record");
     cluster.run_for(120_000);
     assert_eq!(holding(&*cluster.hosts[0].storage).len(), 2);
+}
+
+#[test]
+fn a_request_id_is_free_again_when_its_keyspace_was_dropped() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 1, 1));
+    let first = stage.operator.run(&mut stage.cluster, transact());
+    stage.operator.run(&mut stage.cluster, async {
+        let mut cluster = ClusterClient::new(channel("n1"));
+        cluster
+            .drop_keyspace(proto::DropKeyspaceRequest { name: KEYSPACE.into(), if_version: None })
+            .await
+            .unwrap();
+        let request = proto::CreateKeyspaceRequest {
+            name: KEYSPACE.into(),
+            conflicts: "cas".into(),
+            ..Default::default()
+        };
+        cluster.create_keyspace(request).await.unwrap();
+    });
+    let second = stage.operator.run(&mut stage.cluster, transact());
+    assert!(second.applied && second != first);
 }

@@ -4,7 +4,9 @@
 
 pub mod client;
 mod ledger;
+mod rounds;
 pub mod run;
+mod script;
 mod scripts;
 mod stored;
 #[path = "../../../jepsen/src/transactions/mod.rs"]

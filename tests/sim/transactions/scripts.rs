@@ -1,191 +1,34 @@
-//! Short scenarios with three nodes. A transaction writes one number to two keys, and its runner crashes at a chosen moment.
+//! Short scenarios with one subject each, on the stage of `script.rs`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quoral::proto::{self, Sibling, TransactAction, transact_action::Kind};
-use quoral::proto::{
-    cluster_client::ClusterClient, feed_client::FeedClient, indexes_client::IndexesClient,
-    kv_client::KvClient,
-};
+use quoral::proto::{self, TransactAction, transact_action::Kind};
+use quoral::proto::{cluster_client::ClusterClient, feed_client::FeedClient};
 use quoral::quorum::transaction::ledger::State;
+use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::{BACKUP_DELAY_MAX, HOLD_PATIENCE, NOTES_KEPT};
-use quoral::version::cas::version::Register;
+use quoral::version::hlc::Stamp;
 
 use super::client::{KEYSPACE, send};
-use super::stored::{leftover, registers, unfinished};
-use super::suite::request::{Request, Response};
+use super::script::{
+    KEYS, Moment, RUNNER, SURVIVORS, Script, WITNESS, WITNESS_NAME, number_in, play, play_at, put, put_both,
+};
+use super::stored::{entries, registers};
+use super::suite::request::Request;
 use crate::cas::client::KEYSPACE as OTHER_KEYSPACE;
-use crate::cas::stage::{Stage, setup};
-use crate::cluster::{Cluster, Setup};
+use crate::cas::stage::Stage;
+use crate::cluster::Cluster;
 use crate::full_disks::fill;
-use crate::history::Space;
 use crate::keyspaces::channel;
-
-const KEYS: [&str; 2] = ["a", "b"];
-/// It has all requests but those that are to be stranded.
-const WITNESS: usize = 0;
-const WITNESS_NAME: &str = "n1";
-const SURVIVORS: [usize; 2] = [WITNESS, 1];
-const RUNNER: usize = 2;
-/// The field of the values, and the name of its index.
-const FIELD: &str = "number";
-
-/// How far a transaction has come on the disk of the witness.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Moment {
-    Opened,
-    Held,
-    Committed,
-    Releasing,
-}
-
-const MOMENTS: [Moment; 4] = [Moment::Opened, Moment::Held, Moment::Committed, Moment::Releasing];
-
-struct Script {
-    stage: Stage,
-}
-
-/// Both keys have the number 0 at the start.
-fn play(script: impl Fn(&mut Script)) {
-    for seed in crate::script::seeds() {
-        println!("QUORAL_SIM_SEEDS={seed}..{}", seed + 1);
-        // Slow syncs keep the moments several ticks apart.
-        let mut setup = Setup { sync_ms: 15, journal_bytes: Some(1 << 30), ..setup(seed, 3, 3) };
-        setup.spaces.push(Arc::new(Space { name: KEYSPACE.into(), ..(*setup.spaces[1]).clone() }));
-        let mut own = Script { stage: Stage::new(setup) };
-        own.ask(put_both(0));
-        script(&mut own);
-    }
-}
-
-fn put(key: &'static str, number: u8, ttl_ms: u64) -> TransactAction {
-    let put =
-        proto::TransactPut { value: format!(r#"{{"{FIELD}":{number}}}"#).into(), ttl_ms, keep_ttl: false };
-    TransactAction { key: key.into(), kind: Some(Kind::Put(put)), ..Default::default() }
-}
-
-/// The number is also the request id.
-fn put_both(number: u8) -> Request {
-    Request::Transact { actions: KEYS.map(|key| put(key, number, 0)).into(), id: [number; 16] }
-}
-
-fn number_in(sibling: &Sibling) -> u8 {
-    let json: serde_json::Value = serde_json::from_slice(&sibling.value).expect("JSON");
-    serde_json::from_value(json[FIELD].clone()).expect("a small number")
-}
-
-impl Script {
-    fn run<T: 'static>(&mut self, job: impl Future<Output = T> + 'static) -> T {
-        self.stage.operator.run(&mut self.stage.cluster, job)
-    }
-
-    #[track_caller]
-    fn ask(&mut self, request: Request) -> Response {
-        let response = self.run(send(self.stage.client.clone(), WITNESS, request)).expect("an answer");
-        assert!(!response.is_refused, "{response:?}");
-        response
-    }
-
-    /// This and the next three return the numbers of the keys that have a value.
-    fn snapshot(&mut self) -> Vec<u8> {
-        let found = self.ask(Request::TransactGet(KEYS.map(Into::into).into()));
-        found.values.iter().flatten().map(number_in).collect()
-    }
-
-    fn gets(&mut self) -> Vec<u8> {
-        let found = KEYS.map(|key| self.ask(Request::Get(key.into())).values);
-        found.iter().flatten().flatten().map(number_in).collect()
-    }
-
-    fn scan(&mut self) -> Vec<u8> {
-        self.run(async {
-            let request = proto::ScanRequest { keyspace: KEYSPACE.into(), ..Default::default() };
-            let mut pages = KvClient::new(channel(WITNESS_NAME)).scan(request).await.unwrap().into_inner();
-            let mut numbers = Vec::new();
-            while let Some(page) = pages.message().await.unwrap() {
-                numbers.extend(page.entries.iter().flat_map(|entry| &entry.siblings).map(number_in));
-            }
-            numbers
-        })
-    }
-
-    fn query(&mut self) -> Vec<u8> {
-        let mut numbers = Vec::new();
-        for row in self.try_query().unwrap().rows {
-            let number = number_in(&row.entry.unwrap().siblings[0]);
-            assert_eq!(row.term, number.to_string());
-            numbers.push(number);
-        }
-        numbers
-    }
-
-    fn try_query(&mut self) -> Result<proto::QueryResponse, tonic::Status> {
-        let request =
-            proto::QueryRequest { keyspace: KEYSPACE.into(), index: FIELD.into(), ..Default::default() };
-        self.run(async { Ok(IndexesClient::new(channel(WITNESS_NAME)).query(request).await?.into_inner()) })
-    }
-
-    fn create_index(&mut self) {
-        let index = proto::IndexDefinition { name: FIELD.into(), field: FIELD.into(), ..Default::default() };
-        let request = proto::CreateIndexRequest { keyspace: KEYSPACE.into(), index: Some(index) };
-        self.run(async { IndexesClient::new(channel(WITNESS_NAME)).create_index(request).await }).unwrap();
-        while self.try_query().is_err() {
-            self.stage.cluster.run_for(100);
-        }
-    }
-
-    fn holds(&self) -> usize {
-        registers(&self.stage, WITNESS, KEYSPACE).iter().filter_map(Register::holder).count()
-    }
-
-    /// Sends a transaction to the runner, which crashes at this moment and stays down.
-    fn strand(&mut self, request: Request, moment: Moment) {
-        self.restart_runner();
-        let earlier = Vec::from_iter(unfinished(&self.stage, WITNESS).iter().map(|entry| entry.attempt));
-        let sent = send(self.stage.client.with_timeout(1_000), RUNNER, request);
-        self.stage.spawn([async { assert!(sent.await.is_err_and(|failure| failure.may_apply)) }]);
-        loop {
-            self.stage.cluster.step();
-            let mut entries = unfinished(&self.stage, WITNESS).into_iter();
-            let reached = entries.find(|entry| !earlier.contains(&entry.attempt)).map(|entry| {
-                match (entry.state, self.holds() == KEYS.len()) {
-                    (State::Open, false) => Moment::Opened,
-                    (State::Open, true) => Moment::Held,
-                    (State::Committed(_), true) => Moment::Committed,
-                    (State::Committed(_), false) => Moment::Releasing,
-                    (state, _) => panic!("nothing has disturbed the transaction, but it is {state:?}"),
-                }
-            });
-            if reached == Some(moment) {
-                break;
-            }
-        }
-        self.stage.cluster.crash(RUNNER, Cluster::LOSES_ALL, false);
-        self.stage.join();
-        self.stage.client.disconnect();
-        self.stage.wait_out(Stage::unconnected).unwrap();
-    }
-
-    /// The others then can't tell that its transaction is dead, so they wait before they abort it.
-    fn restart_runner(&mut self) {
-        self.stage.cluster.bounce(RUNNER);
-        self.stage.wait_out(Stage::unconnected).unwrap();
-    }
-
-    fn wait_for_job(&mut self) {
-        self.stage.wait_out(|stage| leftover(stage, &SURVIVORS, KEYSPACE)).unwrap();
-    }
-}
 
 #[test]
 fn keys_are_whole_and_writable_soon_after_their_runner_has_crashed() {
     apart!();
     play(|script| {
-        for (old, moment) in (0..).step_by(2).zip(MOMENTS) {
+        for (old, moment) in (0..).step_by(2).zip(script.moments()) {
             script.strand(put_both(old + 1), moment);
             let crashed_ms = script.stage.cluster.now_ms();
             let expected = if moment >= Moment::Committed { old + 1 } else { old };
@@ -206,14 +49,18 @@ fn keys_are_whole_and_writable_soon_after_their_runner_has_crashed() {
 fn a_repeat_completes_the_transaction_of_a_crashed_runner_once() {
     apart!();
     play(|script| {
-        for (number, moment) in (1..).step_by(2).zip(MOMENTS) {
+        for (number, moment) in (1..).step_by(2).zip(script.moments()) {
             script.strand(put_both(number), moment);
             let pending = registers(&script.stage, WITNESS, KEYSPACE);
+            let commits = entries(&script.stage, WITNESS).into_iter().filter_map(|entry| entry.commit_stamp);
+            let commits = Vec::from_iter(commits);
             let first = script.ask(put_both(number));
-            assert_eq!(script.holds(), 0, "{moment:?}: success is told after the releases");
+            assert!(!script.opens || script.holds() == 0, "{moment:?}: success is told after the releases");
             assert_eq!(script.gets(), [number; 2], "{moment:?}");
             for change in pending.iter().filter_map(|register| register.hold.as_ref()?.change.as_ref()) {
-                let is_applied = first.results.iter().any(|result| result.stamp == change.stamp.0);
+                let is_told = |stamp: &Stamp| first.results.iter().any(|result| result.stamp == stamp.0);
+                let is_applied =
+                    if script.opens { is_told(&change.stamp) } else { commits.iter().any(is_told) };
                 assert_eq!(is_applied, moment >= Moment::Committed, "{moment:?}");
             }
             script.ask(put_both(number + 1));
@@ -278,7 +125,8 @@ fn gets_scans_and_queries_show_only_committed_values() {
         script.ask(put_both(1));
         // The query comes first, because the others would release a key that is still held.
         assert_eq!(script.query(), [1; 2]);
-        for (number, view) in (2..).zip([Script::gets, Script::scan]) {
+        // Only without an open record may a client have heard of a commit whose keys are still held.
+        for (number, view) in (2..).zip(&views[..if script.opens { 2 } else { 3 }]) {
             script.strand(put_both(number), Moment::Committed);
             assert_eq!(view(script), [number; 2]);
         }
@@ -386,7 +234,7 @@ fn a_feed_shows_only_committed_values() {
 #[test]
 fn the_scan_of_a_backup_passes_no_undecided_hold() {
     apart!();
-    play(|script| {
+    play_at(ReleaseLevel::NEWEST, |script| {
         script.strand(put_both(1), Moment::Held);
         script.run(async {
             let request = proto::WatchRequest {
@@ -399,7 +247,8 @@ fn the_scan_of_a_backup_passes_no_undecided_hold() {
                 FeedClient::new(channel(WITNESS_NAME)).watch(request).await.unwrap().into_inner();
             while stream.message().await.unwrap().is_some() {}
         });
-        assert!(unfinished(&script.stage, WITNESS).iter().all(|entry| entry.state == State::Aborted));
+        assert!(entries(&script.stage, WITNESS).iter().any(|entry| entry.state == State::Aborted));
+        assert!(entries(&script.stage, WITNESS).iter().all(|entry| entry.state != State::Open));
         assert_eq!(script.holds(), 0);
     });
 }
@@ -407,7 +256,7 @@ fn the_scan_of_a_backup_passes_no_undecided_hold() {
 #[test]
 fn the_pause_and_the_notes_of_a_killed_backup_go_away() {
     apart!();
-    play(|script| {
+    play_at(ReleaseLevel::NEWEST, |script| {
         let service = script.stage.service(WITNESS);
         let keyspace_ids = vec![service.maps.current().keyspace(KEYSPACE).unwrap().id.0];
         let metrics = service.coordinator.metrics.clone();
@@ -442,8 +291,7 @@ fn a_time_to_live_that_ends_during_a_hold_takes_only_the_old_value() {
     const TTL_MS: u64 = 800;
     apart!();
     play(|script| {
-        let cases = [(1, Moment::Held, [1, 1], vec![]), (3, Moment::Committed, [4, 4], vec![4, 4])];
-        for (number, moment, while_held, afterwards) in cases {
+        for (number, moment, afterwards) in [(1, Moment::Held, vec![]), (3, Moment::Committed, vec![4, 4])] {
             script.restart_runner();
             let actions = KEYS.map(|key| put(key, number, TTL_MS)).into();
             script.ask(Request::Transact { actions, id: [number; 16] });
@@ -451,10 +299,100 @@ fn a_time_to_live_that_ends_during_a_hold_takes_only_the_old_value() {
             script.stage.cluster.run_for(TTL_MS);
             let held = registers(&script.stage, WITNESS, KEYSPACE);
             assert!(held.iter().all(|one| one.hold.is_some() && one.expires_at.is_some()), "{held:?}");
-            assert_eq!(script.scan(), while_held, "{moment:?}");
+            assert_eq!(script.scan(), afterwards, "{moment:?}: a dead hold keeps no expired value readable");
             script.wait_for_job();
             assert_eq!(script.scan(), afterwards, "{moment:?}");
             assert_eq!(script.snapshot(), afterwards, "{moment:?}");
+        }
+    });
+}
+
+#[test]
+fn all_holds_of_a_runner_end_soon_whether_it_dies_or_restarts_and_leave_one_ban() {
+    apart!();
+    play_at(ReleaseLevel::NEWEST, |script| {
+        script.delays_job = false;
+        for (number, restarts) in [(1, false), (2, true)] {
+            script.strand(put_both(number), Moment::Held);
+            if restarts {
+                script.stage.cluster.bounce(RUNNER);
+            }
+            let crashed_ms = script.stage.cluster.now_ms();
+            while script.holds() > 0 {
+                script.stage.cluster.step();
+            }
+            let took_ms = script.stage.cluster.now_ms() - crashed_ms;
+            assert!(took_ms < 400, "the holds have lasted {took_ms} ms, with syncs of 15 ms");
+            script.stage.join();
+            script.stage.client.disconnect();
+            script.wait_for_job();
+            let metrics = script.stage.service(WITNESS).coordinator.metrics.clone();
+            let bans = || metrics.transactions.bans.get();
+            script
+                .stage
+                .wait_out(|_| (bans() != i64::from(number)).then(|| format!("{} bans", bans())))
+                .unwrap();
+        }
+        assert_eq!(script.gets(), [0; 2]);
+    });
+}
+
+#[test]
+fn holds_are_found_after_all_nodes_have_crashed() {
+    apart!();
+    play_at(ReleaseLevel::NEWEST, |script| {
+        script.strand(put_both(1), Moment::Held);
+        // The votes for the holds are synced meanwhile.
+        script.stage.cluster.run_for(100);
+        for node in SURVIVORS {
+            script.stage.cluster.crash(node, Cluster::LOSES_ALL, false);
+            script.stage.cluster.bounce(node);
+        }
+        script.restart_runner();
+        assert_eq!(script.holds(), 2);
+        script.wait_for_job();
+    });
+}
+
+#[test]
+fn top_names_the_replica_for_which_a_transaction_has_waited() {
+    apart!();
+    play_at(ReleaseLevel::NEWEST, |script| {
+        ["n2", "n3"].into_iter().for_each(|other| script.stage.cluster.sim.hold(WITNESS_NAME, other));
+        let sent = send(script.stage.client.clone(), WITNESS, put_both(1));
+        script.stage.spawn([async { assert!(sent.await.is_ok()) }]);
+        script.stage.cluster.run_for(500);
+        ["n2", "n3"].into_iter().for_each(|other| script.stage.cluster.sim.release(WITNESS_NAME, other));
+        script.stage.join();
+        let shown = script
+            .run(async { ClusterClient::new(channel(WITNESS_NAME)).top(proto::TopRequest::default()).await });
+        let shown = shown.unwrap().into_inner();
+        let transactions = Vec::from_iter(shown.slowest.iter().filter(|request| request.verb == "transact"));
+        let names_peer =
+            |wait: &proto::NodeWait| ["n2", "n3"].contains(&&*wait.node) && wait.took_us > 300_000;
+        assert!(
+            transactions
+                .iter()
+                .flat_map(|request| request.replicas.iter().chain(&request.forwarded_to))
+                .any(names_peer),
+            "{transactions:?}"
+        );
+    });
+}
+
+#[test]
+fn a_runner_that_one_replica_can_not_reach_still_commits() {
+    apart!();
+    play_at(ReleaseLevel::NEWEST, |script| {
+        script.stage.cluster.sim.partition(WITNESS_NAME, "n2");
+        script.stage.cluster.run_for(2_000);
+        // With so many keys, n2 is the first home replica of some. Each attempt lasts for several syncs.
+        let keys = ["c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
+        for number in 1..4 {
+            script.ask(Request::Transact {
+                actions: keys.map(|key| put(key, number, 0)).into(),
+                id: [number; 16],
+            });
         }
     });
 }

@@ -26,11 +26,9 @@ pub fn registers(stage: &Stage, node: usize, keyspace: &str) -> Vec<Register> {
     keys.iter().filter_map(register).collect()
 }
 
-pub fn unfinished(stage: &Stage, node: usize) -> Vec<Entry> {
+pub fn entries(stage: &Stage, node: usize) -> Vec<Entry> {
     let records = registers(stage, node, LEDGER);
-    let entries =
-        records.iter().filter_map(Register::value).map(|value| Entry::decode(value).expect("an entry"));
-    entries.filter(|entry| !entry.is_finished()).collect()
+    records.iter().filter_map(Register::value).map(|value| Entry::decode(value).expect("an entry")).collect()
 }
 
 /// Describes a hold in the keyspace, or a transaction that is unfinished by the ledger or by the metric.
@@ -40,7 +38,7 @@ pub fn leftover(stage: &Stage, nodes: &[usize], keyspace: &str) -> Option<String
         if stage.service(node).coordinator.metrics.transactions.unfinished.get() > 0 {
             return Some(format!("{name} reports unfinished transactions"));
         }
-        if let Some(entry) = unfinished(stage, node).first() {
+        if let Some(entry) = entries(stage, node).iter().find(|entry| entry.needs_finishing()) {
             return Some(format!("{name} has the unfinished {entry:?}"));
         }
         let held = registers(stage, node, keyspace).into_iter().find(|register| register.hold.is_some())?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::commits::{self, Commit};
 use super::fence::SharedFence;
 use super::leader::{Candidate, Leader, settle};
 use super::parts::ReaperParts;
@@ -25,6 +26,8 @@ struct Sorted {
     /// 11 and 12 of `src/quorum/cas/mod.rs`). No voter is asked, so the late records that this makes don't keep it from going on.
     unsettled: Vec<Vec<u8>>,
     candidates: Vec<Candidate>,
+    /// The candidates that are commits of the ledger, by their positions.
+    commits: Vec<(usize, Commit)>,
     /// How many records must stay for now, in case a client repeats its request.
     early: usize,
 }
@@ -63,6 +66,9 @@ fn sort(
         } else if !answers_repeats
             || committer.probations().lock().clears(storage_key, *listed_at, Outlasts::Repeats)
         {
+            let commit =
+                version.filter(|_| is_ledger).and_then(|version| Commit::of(storage_key, &version.register));
+            sorted.commits.extend(commit.map(|commit| (sorted.candidates.len(), commit)));
             sorted.candidates.push(Candidate {
                 dead: DeadRecord {
                     storage_key: storage_key.clone(),
@@ -102,7 +108,7 @@ pub(super) async fn work_off(
     let read = parts
         .committer
         .read_in_background(move |committer, storage| sort(committer, storage, &known, tree, &entries));
-    let Sorted { stale, unsettled, candidates, early } = read.await;
+    let Sorted { stale, unsettled, mut candidates, commits, early } = read.await;
     let unlist = async {
         let count = stale.len();
         let is_done =
@@ -111,6 +117,9 @@ pub(super) async fn work_off(
     };
     if !leads {
         return Worked { done: unlist.await, settled: 0, early, outcome: Outcome::Purged(0) };
+    }
+    for needed in commits::still_needed(parts, map, commits).await.into_iter().rev() {
+        candidates.remove(needed);
     }
     let settling = settle(parts, map, unsettled.iter().map(Vec::as_slice).collect());
     let reap = Leader { parts, fence, map: map.clone(), tree, candidates }.run();

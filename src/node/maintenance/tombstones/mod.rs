@@ -13,6 +13,7 @@
 //! now and then, and so finds out when a voter is back or its probation is over.
 
 mod batch;
+mod commits;
 mod duty;
 mod fence;
 mod leader;

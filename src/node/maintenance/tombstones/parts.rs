@@ -4,22 +4,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::net::transport::BoxFuture;
 use crate::node::admission::Admission;
 use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::consensus::Consensus;
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
+use crate::ring::route::Route;
 use crate::tombstone::probation::{Now, PurgeTimes};
+use crate::types::error::Failure;
 use crate::types::ids::NodeId;
+use crate::types::key::Key;
+use crate::types::time::Mono;
+use crate::version::cas::version::Register;
 
 /// The longest time that a peer may take for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// Reads the decided register of a `cas` key, with its hold.
+pub type ReadWithHold =
+    Box<dyn Fn(Route, Key, Mono) -> BoxFuture<'static, Result<Register, Failure>> + Send + Sync>;
 
 pub struct ReaperParts {
     pub me: NodeId,
     pub committer: Committer,
     /// It decides the tombstones of `cas` keyspaces, and knows the cluster map and the other nodes.
     pub consensus: Arc<Consensus>,
+    pub read_with_hold: ReadWithHold,
     /// The marks of the other sites. A tombstone is purged only when all of them have it.
     pub sites: Arc<KnownMarks>,
     pub admission: Arc<Admission>,

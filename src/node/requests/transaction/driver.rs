@@ -12,13 +12,16 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::api::transaction::Action;
-use crate::machine::Machine as _;
+use crate::machine::Machine;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::holds::caused_by;
 use crate::node::host::tasks::spawn_boxed;
+use crate::node::host::trace::Trace;
 use crate::node::store::disks::full_disks;
-use crate::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State};
-use crate::quorum::transaction::runner::{Answer, Effect, Event, HoldState, Plan, Runner};
+use crate::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State};
+use crate::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
+use crate::quorum::transaction::opening_runner::OpeningRunner;
+use crate::quorum::transaction::runner::Runner;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::hash;
@@ -28,6 +31,9 @@ use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation};
 use crate::version::cas::holder::{AttemptId, Holder, Token};
 use crate::version::cas::receipts::Outcome;
+use crate::version::cas::version::Register;
+
+type AnyRunner = Box<dyn Machine<Event = Event, Effect = Effect> + Send>;
 
 /// An action that was checked against the cluster map.
 pub struct Part {
@@ -48,6 +54,19 @@ pub struct Decided {
     pub parts: Vec<Judged>,
 }
 
+/// How a driver gets the changes for the values that its holds have read (rule 14). Both lists are in the order of the request.
+pub struct Amending {
+    pub found: oneshot::Sender<Vec<Register>>,
+    pub actions: oneshot::Receiver<Vec<Action>>,
+}
+
+/// How a client has named its request, if at all.
+#[derive(Clone, Copy, Default)]
+pub struct Naming {
+    pub request_id: Option<RequestId>,
+    pub is_id_final: bool,
+}
+
 struct Driver {
     consensus: Arc<Consensus>,
     token: Token,
@@ -58,6 +77,10 @@ struct Driver {
     order: Vec<usize>,
     /// No hold is taken after this time.
     deadline: Mono,
+    /// A failure that the ledger could still turn into the answer of an earlier attempt is told by this time.
+    last_look: Mono,
+    fingerprint: [u8; 16],
+    amending: Option<Amending>,
     /// The reason that the client is told if the transaction fails.
     failure: Option<Failure>,
 }
@@ -93,7 +116,7 @@ async fn check_disks(
 ) -> Result<(), Failure> {
     let Some(cause) = parts.iter().find_map(|part| part.lack_of_room(consensus)) else { return Ok(()) };
     // A repeat must still get its first answer.
-    match Box::pin(consensus.call(token, &Call::Read, deadline)).await? {
+    match Box::pin(consensus.call(token, &Call::Read, &mut false, deadline)).await? {
         CallResult::Found(None) => Err(Failure::early(cause)),
         CallResult::Found(Some(_)) | CallResult::Released => Ok(()),
     }
@@ -102,14 +125,16 @@ async fn check_disks(
 pub async fn run(
     consensus: &Arc<Consensus>,
     parts: Vec<Part>,
-    request_id: Option<RequestId>,
-    is_id_final: bool,
+    Naming { request_id, is_id_final }: Naming,
+    amending: Option<Amending>,
     deadline: Mono,
 ) -> Result<Decided, Failure> {
     let clock = &consensus.acceptor.clock;
     let mut order = Vec::from_iter(0..parts.len());
     order.sort_by_cached_key(|at| parts[*at].participant());
     let keys: Vec<Participant> = order.iter().map(|at| parts[*at].participant()).collect();
+    // A backup looks for holds only if there is a ledger, and the jobs that end them need one too.
+    let map = consensus.map_with_ledger(deadline).await?;
     // A backup must not make a transaction fail, so half of its time is kept for the work.
     let half = Duration::from_micros(deadline.micros_since(clock.mono()) / 2);
     consensus
@@ -122,7 +147,7 @@ pub async fn run(
     // The rest of the time is for the commit and the releases.
     let for_holds = left - left / 10;
     let entry = Entry {
-        attempt: AttemptId(consensus.maps.env.random()),
+        attempt: AttemptId::first(consensus.maps.env.random()),
         state: State::Open,
         fingerprint: fingerprint(&parts),
         is_named: request_id.is_some(),
@@ -130,22 +155,39 @@ pub async fn run(
         runner: consensus.maps.me,
         began: clock.wall(),
         timeout: for_holds,
+        commit_stamp: None,
+        bans: Vec::new(),
     };
     let token = Token(request_id.unwrap_or_else(|| consensus.random_id()).0.to_be_bytes());
     check_disks(consensus, &parts, token, deadline).await?;
-    let machine = Runner::new(Plan { token, entry, began, is_id_final });
-    let judged = vec![Judged::default(); parts.len()];
+    let plan = Plan {
+        token,
+        began,
+        process: consensus.links.process(),
+        is_id_final,
+        awaits_releases: parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id)),
+        is_amended: amending.is_some(),
+        entry,
+    };
     let driver = Driver {
         consensus: consensus.clone(),
         token,
+        judged: vec![Judged::default(); parts.len()],
         parts,
-        judged,
         order,
         deadline: began + for_holds,
+        last_look: deadline.minus(left / 20),
+        fingerprint: plan.entry.fingerprint,
+        amending,
         failure: None,
     };
+    let machine: AnyRunner = if map.level.brings().bans {
+        Box::new(Runner::new(plan))
+    } else {
+        Box::new(OpeningRunner::new(plan))
+    };
     let (reply, answer) = oneshot::channel();
-    spawn_boxed(driver.drive(machine, reply));
+    spawn_boxed(Trace::current().follow(Box::pin(driver.drive(machine, reply))));
     match timeout(Duration::from_micros(deadline.micros_since(clock.mono())), answer).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) | Err(_) => Err(Failure::early(Cause::TooFewAcks).in_doubt()),
@@ -157,15 +199,21 @@ impl Driver {
         self.consensus.acceptor.clock.mono()
     }
 
-    async fn drive(mut self, mut machine: Runner, reply: oneshot::Sender<Result<Decided, Failure>>) {
+    async fn drive(mut self, mut machine: AnyRunner, reply: oneshot::Sender<Result<Decided, Failure>>) {
         let mut reply = Some(reply);
         let mut effects = Vec::new();
         let mut next = Some(Event::Start);
         while let Some(event) = next.take() {
             machine.checked_step(self.now(), event, &mut effects);
-            for effect in effects.drain(..) {
+            for effect in std::mem::take(&mut effects) {
                 match effect {
-                    Effect::Call(call) => next = Some(Event::Called(self.call(&call).await)),
+                    Effect::Call(call) => {
+                        let (result, is_in_doubt) = self.call(&call, reply.is_none()).await;
+                        if is_in_doubt {
+                            machine.checked_step(self.now(), Event::Doubt, &mut effects);
+                        }
+                        next = Some(Event::Called(result));
+                    }
                     Effect::Ask { positions, holder, waits } => {
                         let client = reply.as_mut().expect("no key is asked after the answer");
                         // Admission no longer counts a request whose client has gone, so it must not go on waiting.
@@ -176,6 +224,7 @@ impl Driver {
                         };
                         next = Some(Event::Asked(states));
                     }
+                    Effect::Amend(holder) => next = Some(Event::Asked(Box::pin(self.amend(holder)).await)),
                     Effect::Answer(answer) => {
                         // This fails if the client has gone away.
                         let _ = reply.take().expect("a runner answers once").send(self.result(answer));
@@ -187,50 +236,99 @@ impl Driver {
         }
     }
 
-    /// Keys stay held until the decision and the releases succeed, so these are tried again, also beyond the client's deadline.
-    async fn call(&mut self, call: &Call) -> Option<CallResult> {
+    /// Keys stay held until a decision in doubt and the releases succeed, so these are tried again, also beyond the client's deadline.
+    /// Also returns whether the call may still take effect.
+    async fn call(&mut self, call: &Call, is_answered: bool) -> (Option<CallResult>, bool) {
         let opens = matches!(call, Call::Swap(swap) if swap.entry.state == State::Open);
-        let deadline = if opens { self.deadline } else { self.deadline.max(self.now() + TIMEOUT_DEFAULT) };
+        let deadline = match call {
+            _ if opens => self.deadline,
+            Call::Read if !is_answered => self.last_look,
+            _ => self.deadline.max(self.now() + TIMEOUT_DEFAULT),
+        };
+        let mut is_in_doubt = false;
         let mut pause = RETRY_DELAY / 2;
         loop {
-            match self.consensus.call(self.token, call, deadline).await {
-                Ok(result) => return Some(result),
+            let mut is_this_in_doubt = false;
+            let result = self.consensus.call(self.token, call, &mut is_this_in_doubt, deadline).await;
+            is_in_doubt |= is_this_in_doubt;
+            match result {
+                Ok(CallResult::Found(found)) => {
+                    return (Some(CallResult::Found(self.unless_dropped(found))), is_in_doubt);
+                }
+                Ok(result) => return (Some(result), is_in_doubt),
+                // What has made the runner give up is the better reason.
+                Err(failure) if *call == Call::Read => _ = self.failure.get_or_insert(failure),
                 Err(failure) => self.failure = Some(failure),
             }
-            if opens || self.now() + pause >= deadline {
-                return None;
+            let is_needed = match call {
+                Call::Read => false,
+                Call::Swap(swap) => !opens && (is_in_doubt || swap.entry.commit_stamp.is_none()),
+                Call::Release(..) => true,
+            };
+            if !is_needed || self.now() + pause >= deadline {
+                return (None, is_in_doubt);
             }
             sleep(pause).await;
             pause *= 2;
         }
     }
 
-    async fn ask(&mut self, positions: Range<usize>, holder: Holder, waits: bool) -> Vec<HoldState> {
-        let asked = &self.order[positions];
-        let results = join_all(asked.iter().map(|at| self.hold(&self.parts[*at], holder, waits))).await;
-        let mut states = Vec::with_capacity(asked.len());
-        for (at, result) in asked.iter().zip(results) {
-            states.push(match result {
-                Ok(heard) => {
-                    let outcome = self.judged[*at].heard.insert(heard).outcome;
-                    outcome.map_or(HoldState::Failed(Applied::Maybe), HoldState::Judged)
-                }
-                // After a second sending, the failure is in doubt (rule 11).
-                Err(Failure { cause: Cause::Conflict, applied: Applied::No, .. }) if !waits => {
-                    HoldState::Wanted
-                }
-                Err(failure) => HoldState::Failed(self.failure.insert(failure).applied),
-            });
-        }
-        states
+    /// A decision about keyspaces that were all dropped no longer counts. So a program can send its writes again after a restore.
+    fn unless_dropped(&self, found: Option<Recorded>) -> Option<Recorded> {
+        let Recorded { entry, stamp } = found?;
+        let is_dropped = |held: &Participant| self.consensus.maps.current().has_dropped(held.keyspace);
+        let is_void = entry.fingerprint != self.fingerprint
+            && entry.commit_stamp.is_some()
+            && entry.keys.iter().all(is_dropped);
+        Some(Recorded { entry: if is_void && !entry.is_finished() { entry.voided() } else { entry }, stamp })
     }
 
+    async fn ask(&mut self, positions: Range<usize>, holder: Holder, waits: bool) -> Vec<HoldState> {
+        let asked = self.order[positions].to_vec();
+        let results = join_all(asked.iter().map(|at| self.hold(&self.parts[*at], holder, waits))).await;
+        asked.into_iter().zip(results).map(|(at, result)| self.hear(at, result)).collect()
+    }
+
+    fn hear(&mut self, at: usize, result: Result<(CommandResult, bool), Failure>) -> HoldState {
+        match result {
+            Ok((heard, was_sent_twice)) => {
+                let state = HoldState::of(&heard, was_sent_twice);
+                self.judged[at].heard = heard.outcome.is_ok().then_some(heard);
+                state
+            }
+            Err(failure) => HoldState::Failed(self.failure.insert(failure).applied),
+        }
+    }
+
+    /// Hands out the values, and replaces the holds of those keys that are to change. Returns the states of all keys.
+    async fn amend(&mut self, holder: Holder) -> Vec<HoldState> {
+        let Amending { found, actions } = self.amending.take().expect("a runner amends once");
+        let heard: Vec<CommandResult> =
+            self.judged.iter_mut().filter_map(|judged| judged.heard.take()).collect();
+        let mut states: Vec<HoldState> = heard.iter().map(|heard| HoldState::of(heard, false)).collect();
+        // If the client has gone away, no actions come either.
+        let _ = found.send(heard.into_iter().map(|heard| Register { hold: None, ..heard.found }).collect());
+        let left = Duration::from_micros(self.deadline.micros_since(self.now()));
+        let Ok(Ok(actions)) = timeout(left, actions).await else {
+            return vec![HoldState::Failed(Applied::No); self.parts.len()];
+        };
+        self.parts.iter_mut().zip(actions).for_each(|(part, action)| part.action = action);
+        let changed =
+            Vec::from_iter((0..self.parts.len()).filter(|at| !self.parts[*at].action.mutation.is_check()));
+        let results = join_all(changed.iter().map(|at| self.hold(&self.parts[*at], holder, false))).await;
+        for (at, result) in changed.into_iter().zip(results) {
+            states[at] = self.hear(at, result);
+        }
+        self.order.iter().map(|at| states[*at]).collect()
+    }
+
+    /// Also returns whether the hold was sent more than once, if it has met another holder.
     async fn hold(
         &self,
         Part { route, action }: &Part,
         holder: Holder,
         waits: bool,
-    ) -> Result<CommandResult, Failure> {
+    ) -> Result<(CommandResult, bool), Failure> {
         // A head start keeps the value. Without a copy, it would keep the whole request in memory.
         let mutation = match &action.mutation {
             Mutation::Put(value) => Mutation::Put(Bytes::copy_from_slice(value)),
@@ -241,10 +339,17 @@ impl Driver {
             mutation,
             condition: action.condition.clone(),
             ttl_ms: action.ttl_ms.or(route.keyspace.ttl_ms),
-            attempt: self.consensus.new_attempt(),
+            attempt: self.consensus.new_attempt(self.deadline),
         };
         let command = Command::Hold { write, holder, waits };
-        Ok(self.consensus.run(route, &action.target.key, command, self.deadline).await?.result)
+        let key = &action.target.key;
+        let mut was_sent_twice = false;
+        let decision = if waits {
+            Box::pin(self.consensus.run(route, key, command, self.deadline)).await
+        } else {
+            self.consensus.dispatch(route, key, &command, &mut was_sent_twice, self.deadline).await
+        };
+        Ok((decision?.result, was_sent_twice))
     }
 
     fn result(&mut self, answer: Answer) -> Result<Decided, Failure> {

@@ -6,23 +6,26 @@ mod driver;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
+use tokio::sync::oneshot;
 
-use self::driver::{Judged, Part};
+use self::driver::{Amending, Decided, Judged, Naming, Part};
 use super::cas::{effect_of, needs_cas};
 use super::{Coordinator, items};
 use crate::api::guard::{Permit, Permitted};
 use crate::api::transaction::{
-    Action, ActionResult, NamedKey, TransactDone, TransactGetRequest, TransactRequest, in_entry,
+    Action, ActionResult, HeldKeys, HeldValues, NamedKey, TransactDone, TransactGetRequest, TransactRequest,
+    in_entry,
 };
 use crate::node::consensus::holds::caused_by;
 use crate::quorum::transaction::is_snapshot;
 use crate::ring::release::Feature;
 use crate::ring::route::Route;
+use crate::telemetry::transactions::TransactionMetrics;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::BATCH_ANSWER_BYTES;
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
-use crate::version::cas::command::{Command, Mutation};
+use crate::version::cas::command::Mutation;
 use crate::version::cas::receipts::Outcome;
 use crate::version::cas::version::Register;
 
@@ -52,6 +55,15 @@ fn result_of(position: usize, judged: Judged, is_applied: bool) -> Result<Action
     Ok(ActionResult { has_failed: effect.is_none(), is_unjudged: false, stamp, number, reply })
 }
 
+/// Counts a transaction, and makes its result.
+fn done_of(metrics: &TransactionMetrics, decided: Result<Decided, Failure>) -> Result<TransactDone, Failure> {
+    let Decided { is_applied, parts } = decided.inspect_err(|_| _ = metrics.failed.inc())?;
+    let counter = if is_applied { &metrics.committed } else { &metrics.refused };
+    counter.inc();
+    let results = parts.into_iter().enumerate().map(|(at, judged)| result_of(at, judged, is_applied));
+    Ok(TransactDone { applied: is_applied, results: results.collect::<Result<_, _>>()? })
+}
+
 impl Coordinator {
     fn part(&self, permit: Permit, action: Action) -> Result<Part, Failure> {
         let NamedKey { keyspace, key } = &action.target;
@@ -70,41 +82,88 @@ impl Coordinator {
         Ok(Part { route, action })
     }
 
-    pub async fn transact(&self, request: Permitted<TransactRequest>) -> Result<TransactDone, Failure> {
+    /// `held` has the same keys in the same order, if [`Coordinator::hold_keys`] has read them.
+    pub async fn transact(
+        &self,
+        request: Permitted<TransactRequest>,
+        held: Option<HeldKeys>,
+    ) -> Result<TransactDone, Failure> {
         let (TransactRequest { actions, request_id, is_id_final, timeout }, permit) = request.into_parts();
         let deadline = self.clock.mono() + timeout;
-        let parts = actions.into_iter().map(|action| self.part(permit, action)).collect::<Result<_, _>>()?;
-        let decided = driver::run(&self.consensus, parts, request_id, is_id_final, deadline).await;
-        let metrics = &self.metrics.transactions;
-        let decided = decided.inspect_err(|_| _ = metrics.failed.inc())?;
-        let applied = decided.is_applied;
-        let counter = if applied { &metrics.committed } else { &metrics.refused };
-        counter.inc();
-        let results =
-            decided.parts.into_iter().enumerate().map(|(at, judged)| result_of(at, judged, applied));
-        Ok(TransactDone { applied, results: results.collect::<Result<_, _>>()? })
+        let parts: Vec<Part> =
+            actions.into_iter().map(|action| self.part(permit, action)).collect::<Result<_, _>>()?;
+        if let Some(HeldKeys(commit)) = held {
+            return commit(parts.into_iter().map(|part| part.action).collect()).await;
+        }
+        let decided =
+            driver::run(&self.consensus, parts, Naming { request_id, is_id_final }, None, deadline).await;
+        done_of(&self.metrics.transactions, decided)
+    }
+
+    fn parts_of_get(&self, request: Permitted<TransactGetRequest>) -> Result<(Vec<Part>, Mono), Failure> {
+        let (TransactGetRequest { keys, timeout }, permit) = request.into_parts();
+        let part = |target| {
+            self.part(permit, Action { target, mutation: Mutation::Get, condition: None, ttl_ms: None })
+        };
+        Ok((keys.into_iter().map(part).collect::<Result<_, _>>()?, self.clock.mono() + timeout))
     }
 
     pub async fn transact_get(
         self: &Arc<Self>,
         request: Permitted<TransactGetRequest>,
     ) -> Result<Vec<Register>, Failure> {
-        let (TransactGetRequest { keys, timeout }, permit) = request.into_parts();
-        let deadline = self.clock.mono() + timeout;
-        let part = |target| {
-            self.part(permit, Action { target, mutation: Mutation::Get, condition: None, ttl_ms: None })
-        };
-        let parts: Vec<Part> = keys.into_iter().map(part).collect::<Result<_, _>>()?;
+        let (parts, deadline) = self.parts_of_get(request)?;
         if let Some(snapshot) = self.read_without_holds(&parts, deadline).await? {
             return Ok(snapshot);
         }
-        let decided = driver::run(&self.consensus, parts, None, false, deadline).await;
+        let decided = driver::run(&self.consensus, parts, Naming::default(), None, deadline).await;
         let decided = decided.map_err(|failure| caused_by(failure, Applied::No))?;
-        let found: Option<Vec<Register>> =
-            decided.parts.into_iter().map(|judged| Some(judged.heard?.found)).collect();
+        let found = |judged: Judged| Some(Register { hold: None, ..judged.heard?.found });
+        let found: Option<Vec<Register>> = decided.parts.into_iter().map(found).collect();
         let registers = found.filter(|_| decided.is_applied).ok_or(Failure::early(Cause::Conflict))?;
         check_answer(&registers)?;
         Ok(registers)
+    }
+
+    /// Reads keys and keeps holding them (rule 14). Below level 14 it only reads them.
+    pub async fn hold_keys(
+        self: &Arc<Self>,
+        request: Permitted<TransactGetRequest>,
+    ) -> Result<HeldValues, Failure> {
+        if !self.consensus.maps.current().level.brings().bans {
+            return Ok((self.transact_get(request).await?, None));
+        }
+        let (parts, deadline) = self.parts_of_get(request)?;
+        let targets = Vec::from_iter(parts.iter().map(|part| part.action.target.clone()));
+        let (found, registers) = oneshot::channel();
+        let (amend, actions) = oneshot::channel();
+        let consensus = self.consensus.clone();
+        let amending = Some(Amending { found, actions });
+        let mut running =
+            Box::pin(
+                async move { driver::run(&consensus, parts, Naming::default(), amending, deadline).await },
+            );
+        let registers: Vec<Register> = tokio::select! {
+            biased;
+            Ok(registers) = registers => registers,
+            ended = &mut running => {
+                return Err(caused_by(ended.err().unwrap_or(Failure::early(Cause::Conflict)), Applied::No));
+            }
+        };
+        check_answer(&registers)?;
+        let metrics = self.metrics.clone();
+        let commit = async move |actions: Vec<Action>| {
+            if !actions.iter().map(|action| &action.target).eq(&targets) {
+                return Err(Invalid::new("actions", "must name the keys that are held").into());
+            }
+            // This fails if the runner has given up, and its answer then says why.
+            let _ = amend.send(actions);
+            done_of(&metrics.transactions, running.await)
+        };
+        Ok((
+            registers,
+            Some(HeldKeys(Box::new(move |actions| Box::pin(async move { commit(actions).await })))),
+        ))
     }
 
     /// Rule 8. `None` if writers have disturbed each pair of passes.
@@ -117,7 +176,13 @@ impl Coordinator {
         for _ in 0..READ_PASSES {
             let mut registers = Vec::with_capacity(parts.len());
             for some in parts.chunks(READ_WIDTH) {
-                registers.extend(try_join_all(some.iter().map(|part| self.read_part(part, deadline))).await?);
+                registers.extend(
+                    try_join_all(
+                        some.iter()
+                            .map(|part| self.read_with_hold(&part.route, &part.action.target.key, deadline)),
+                    )
+                    .await?,
+                );
                 check_answer(&registers)?;
             }
             if earlier.is_some_and(|earlier| is_snapshot(&earlier, &registers)) {
@@ -126,20 +191,5 @@ impl Coordinator {
             earlier = Some(registers);
         }
         Ok(None)
-    }
-
-    /// The decided register of a key, with its hold.
-    async fn read_part(self: &Arc<Self>, part: &Part, deadline: Mono) -> Result<Register, Failure> {
-        let key = &part.action.target.key;
-        match self.read_majority(&part.route, key, deadline).await {
-            Ok((Some(register), _)) => Ok(register),
-            Err(failure) if !Coordinator::may_read_again(&failure) => Err(failure),
-            Ok((None, _)) | Err(_) => {
-                let read =
-                    Box::pin(self.consensus.dispatch(&part.route, key, &Command::Read, &mut false, deadline))
-                        .await;
-                Ok(read?.result.found)
-            }
-        }
     }
 }

@@ -57,6 +57,7 @@ impl Node {
             queues: Arc::new(queues::new(1).0),
             readers: Arc::new(Readers::new(CommitMode::Inline).expect("it needs no thread")),
             open_puts: Arc::default(),
+            needs_bound: Arc::default(),
         };
         let write = Mint { conflicts: Conflicts::Lww, ..write };
         Node { storage, committer, write, tree: TreeId { partition, keyspace }, zero }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
+use quoral::quorum::cas::messages::Terms;
 use quoral::version::cas::version::BallotNumber;
 use quoral::version::hlc::Stamp;
 
@@ -28,6 +29,10 @@ pub struct Sent {
     pub epoch: usize,
     /// Some replica has stored it, so a copy of it may be on its way too.
     pub has_copies: bool,
+    /// For each node, the terms of its quick vote. It is empty for any other version.
+    pub terms: Vec<Terms>,
+    /// Whether its coordinator has not asked for its own vote yet.
+    pub spares_sender: bool,
 }
 
 /// What all states of a search share.
@@ -140,7 +145,9 @@ impl Cluster<'_> {
                 let node = self.setup.requests[request].node;
                 self.submit(request)?;
                 while !self.coordinators[node].machine.is_idle() {
-                    replicas.iter().try_for_each(|replica| self.ask(node, *replica))?;
+                    let replica =
+                        replicas.iter().find(|replica| self.coordinators[node].awaits(**replica))?;
+                    self.ask(node, *replica)?;
                 }
             }
             Step::RunAhead(node) => self.replica(node).promises.edit().observe(BallotNumber(100)),

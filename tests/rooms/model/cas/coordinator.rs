@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quoral::machine::Machine;
-use quoral::quorum::cas::messages::{CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response};
+use quoral::quorum::cas::messages::{
+    CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response, Terms,
+};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::types::error::Applied;
 use quoral::types::ids::{NodeId, Nonce, RequestId};
@@ -56,6 +58,10 @@ impl Coordinator {
             epoch: 0,
             requests: Vec::new(),
         }
+    }
+
+    pub fn awaits(&self, replica: usize) -> bool {
+        self.request.is_some_and(|request| request.answered & (1 << replica) == 0)
     }
 
     pub fn awaits_votes_for(&self, ballot: CasBallot) -> bool {
@@ -156,24 +162,30 @@ impl Cluster<'_> {
         let ballot = CasBallot { epoch: self.ballot_epoch(epoch), number, process, sequel: 0 };
         let low_water = self.replicas[node].promises.low_water();
         self.coordinator(node).epoch = epoch;
+        let is_one_list = epoch.is_multiple_of(2) && owners.homes.count_ones() == 3;
+        let may_be_quick = is_one_list || !self.setup.keeps(Rule::QuickNeedsThreeOwners);
+        let quick = (self.setup.has_quick_votes && may_be_quick && owners.homes & (1 << node) != 0)
+            .then_some(NodeId(node as u64));
         self.feed(
             node,
             Mono(0),
-            Event::Begin(Plan { ballot, low_water, voters, has_room: true, moment, random: 0 }),
+            Event::Begin(Plan { ballot, low_water, voters, has_room: true, quick, moment, random: 0 }),
         );
     }
 
     pub fn ask(&mut self, node: usize, replica: usize) -> Option<()> {
-        let PeerRequest { ballot, is_accept, .. } = self.coordinators[node].request?;
-        if !is_accept {
+        let PeerRequest { ballot, is_accept, answered, .. } = self.coordinators[node].request?;
+        if !is_accept && answered.count_zeros() == 1 && !self.setup.keeps(Rule::OwnPromiseIsFirst) {
+            self.hear(node, node, Response::Promised(self.replicas[node].copy.version.as_deref().cloned()));
+        } else if !is_accept {
             let response = self.promise(replica, self.coordinators[node].epoch, ballot)?;
             self.hear(node, replica, response);
         } else if self.setup.full.contains(&replica)
             && self.sent[self.position_of(ballot)].version.register.bytes() > 1
         {
             self.report(node, replica, Event::Full);
-        } else if let Err(number) = self.accept(replica, &self.sent[self.position_of(ballot)].clone())? {
-            self.hear(node, replica, Response::Outbid(number));
+        } else if let Err(refusal) = self.accept(replica, &self.sent[self.position_of(ballot)].clone())? {
+            self.hear(node, replica, refusal);
         }
         Some(())
     }
@@ -191,7 +203,7 @@ impl Cluster<'_> {
             Response::Promised(Some(version)) => {
                 self.replica(node).promises.edit().observe(version.ballot.number)
             }
-            Response::Promised(None) | Response::Accepted => {}
+            Response::Promised(None) | Response::Accepted | Response::Declined(_) => {}
         }
         self.report(node, replica, |poll, from| Event::Heard(poll, from, Some(response)));
     }
@@ -232,15 +244,33 @@ impl Cluster<'_> {
         machine.step(now, event, &mut effects);
         machine.check_invariants();
         for effect in effects {
+            // A node that is not asked counts as one that has answered.
             let request =
-                |poll, ballot, is_accept| Some(PeerRequest { poll, ballot, is_accept, answered: 0 });
+                |poll, ballot, is_accept, answered| Some(PeerRequest { poll, ballot, is_accept, answered });
             match effect {
                 Effect::Prepare(poll, ballot) => {
-                    self.coordinator(node).request = request(poll, ballot, false)
+                    self.coordinator(node).request = request(poll, ballot, false, 0)
+                }
+                Effect::PrepareOwn(poll, ballot) => {
+                    self.coordinator(node).request = request(poll, ballot, false, !(1 << node))
                 }
                 Effect::Accept(poll, version, _) => {
-                    self.coordinator(node).request = request(poll, version.ballot, true);
-                    self.send(node, version);
+                    self.coordinator(node).request = request(poll, version.ballot, true, 0);
+                    self.send(node, version, Vec::new());
+                }
+                Effect::AcceptQuickly(poll, version, _, base) => {
+                    let spared = NodeSet::from(self.setup.keeps(Rule::OwnVoteIsSecond)) << node;
+                    self.coordinator(node).request = request(poll, version.ballot, true, spared);
+                    // An older ticket would only be refused.
+                    let terms = |other| Terms { ticket: Some(self.ticket_of(other)), base };
+                    self.send(node, version, (0..self.replicas.len()).map(terms).collect());
+                }
+                Effect::AcceptOwn(_) => {
+                    let request = self.coordinator(node).request.as_mut().expect("the others were asked");
+                    request.answered &= !(1 << node);
+                    let ballot = request.ballot;
+                    let at = self.position_of(ballot);
+                    self.sent.edit()[at].spares_sender = false;
                 }
                 Effect::Decided => {}
                 Effect::Answer(id, answer) => self.answer(node, id.0 as usize, answer),
@@ -259,7 +289,7 @@ impl Cluster<'_> {
         }
     }
 
-    fn send(&mut self, from: usize, mut version: Arc<CasVersion>) {
+    fn send(&mut self, from: usize, mut version: Arc<CasVersion>, terms: Vec<Terms>) {
         let epoch = self.coordinators[from].epoch;
         let is_read = |request: &usize| self.setup.requests[*request].operation == Operation::Read;
         if !self.setup.keeps(Rule::CoordinatorTellsDecided)
@@ -279,7 +309,10 @@ impl Cluster<'_> {
             "a ballot has two versions"
         );
         let at = self.position_of(version.ballot);
-        self.sent.edit().insert(at, Sent { version: Shared::new(version), from, epoch, has_copies: false });
+        let spares_sender = !terms.is_empty() && self.setup.keeps(Rule::OwnVoteIsSecond);
+        let sent =
+            Sent { version: Shared::new(version), from, epoch, has_copies: false, terms, spares_sender };
+        self.sent.edit().insert(at, sent);
     }
 
     fn answer(&mut self, node: usize, request: usize, answer: Result<Decision, Applied>) {

@@ -27,6 +27,7 @@ mod gets;
 mod history;
 mod jobs;
 mod owners;
+mod quick;
 mod replica;
 mod rules;
 mod searches;

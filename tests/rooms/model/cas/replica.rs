@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, LazyLock};
 
-use quoral::quorum::cas::messages::Response;
+use quoral::quorum::cas::messages::{Response, Terms};
 use quoral::replica::promises::{KeyHash, Promised, Promises};
 use quoral::types::time::Mono;
-use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, VoterTicket};
 use quoral::version::record::Record;
 
 use super::cluster::{Cluster, Sent};
@@ -66,7 +66,8 @@ impl Cluster<'_> {
             let is_late = !self.coordinators[sent.from].awaits_votes_for(ballot);
             for node in members(if is_late { self.reached(sent.from, sent.epoch) } else { 0 }) {
                 let held = self.replicas[node].copy.version.as_ref();
-                if held.is_none_or(|held| held.ballot != ballot || !held.is_vote) {
+                let is_asked = node != sent.from || !sent.spares_sender;
+                if is_asked && held.is_none_or(|held| held.ballot != ballot || !held.is_vote) {
                     steps.push(Step::LateAccept(at, node));
                 }
             }
@@ -104,10 +105,28 @@ impl Cluster<'_> {
     }
 
     /// `None` if the replica takes no part, or its commit thread is busy.
-    pub fn accept(&mut self, node: usize, sent: &Sent) -> Option<Result<(), BallotNumber>> {
+    pub fn accept(&mut self, node: usize, sent: &Sent) -> Option<Result<(), Response>> {
         let setup = self.setup;
         (!self.replicas[node].copy.is_refilling && self.replicas[node].writing.is_none()).then_some(())?;
-        Some(self.check_epoch(node, sent.epoch).and_then(|()| {
+        if let Some(terms) = sent.terms.get(node).filter(|_| node != sent.from) {
+            let promised = self.promise(node, sent.epoch, sent.version.ballot)?;
+            let ticket = self.ticket_of(node);
+            let terms = Terms {
+                ticket: if setup.keeps(Rule::TicketIsChecked) { terms.ticket } else { Some(ticket) },
+                base: if setup.keeps(Rule::BaseIsCompared) {
+                    terms.base
+                } else {
+                    self.replicas[node].ballot()
+                },
+            };
+            if let Some(refusal) = terms.refusal(promised, ticket) {
+                if setup.keeps(Rule::RefusalIsFinal) {
+                    self.replica(node).promises.edit().bar(Mono(0), *KEY, sent.version.ballot);
+                }
+                return Some(Err(refusal));
+            }
+        }
+        let voted = self.check_epoch(node, sent.epoch).and_then(|()| {
             let replica = self.replica(node);
             let stored = replica.ballot().filter(|_| setup.keeps(Rule::VersionIsKept));
             if !setup.keeps(Rule::PromiseIsKept) {
@@ -119,7 +138,12 @@ impl Cluster<'_> {
                 self.finish_write(node);
             }
             Ok(())
-        }))
+        });
+        Some(voted.map_err(Response::Outbid))
+    }
+
+    pub fn ticket_of(&self, node: usize) -> VoterTicket {
+        self.replicas[node].promises.ticket(self.coordinators[node].process)
     }
 
     pub fn finish_write(&mut self, node: usize) {
@@ -127,7 +151,7 @@ impl Cluster<'_> {
         let Some(version) = replica.writing.take() else { return };
         let ballot = version.ballot;
         replica.copy.edit().version = Some(version);
-        replica.promises.edit().end_accept(Some(ballot));
+        replica.promises.edit().end_accept(*KEY, Some(ballot));
         self.has_news = true;
         let at = self.position_of(ballot);
         if self.setup.copies > 0 && !self.sent[at].has_copies {

@@ -4,7 +4,7 @@ use super::cluster::explore;
 use super::searches::*;
 use super::setup::{Rule, Setup};
 
-fn assert_needed(rule: Rule, setup: Setup) {
+pub fn assert_needed(rule: Rule, setup: Setup) {
     let found = explore(Setup { without: Some(rule), ..setup });
     let steps =
         found.flaw.unwrap_or_else(|| panic!("all {} states are right without {rule:?}", found.states));

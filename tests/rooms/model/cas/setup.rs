@@ -111,6 +111,12 @@ pub enum Rule {
     HeadStartOnlyWrites,
     DroppedIdsAreRefused,
     RepeatsArePinned,
+    QuickNeedsThreeOwners,
+    OwnPromiseIsFirst,
+    BaseIsCompared,
+    RefusalIsFinal,
+    OwnVoteIsSecond,
+    TicketIsChecked,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +134,7 @@ pub struct Setup {
     /// Pairs of a coordinator and a replica that its peer requests don't reach after the prefix.
     pub cut: &'static [(usize, usize)],
     pub has_head_starts: bool,
+    pub has_quick_votes: bool,
     /// Whether requests may arrive at a busy coordinator, and so share a version.
     pub has_batches: bool,
     /// How many unpinned receipts a version keeps, if not the real number.
@@ -153,6 +160,7 @@ pub const THREE_NODES: Setup = Setup {
     faults: &[],
     cut: &[],
     has_head_starts: false,
+    has_quick_votes: false,
     has_batches: false,
     receipts: None,
     slow_disk: None,

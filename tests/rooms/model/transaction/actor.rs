@@ -4,19 +4,24 @@ use std::time::Duration;
 
 use quoral::machine::Machine as _;
 use quoral::quorum::transaction::finisher::{self, Ending, Finisher, Goal, MetHold};
-use quoral::quorum::transaction::is_snapshot;
 use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State};
-use quoral::quorum::transaction::runner::{Answer, Effect, Event, HoldState, Plan, Runner};
+use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
+use quoral::quorum::transaction::opening_runner::OpeningRunner;
+use quoral::quorum::transaction::runner::Runner;
+use quoral::quorum::transaction::{hold_in_the_way, is_snapshot};
 use quoral::types::error::Applied;
-use quoral::types::ids::{KeyspaceId, NodeId, RequestId};
+use quoral::types::ids::{KeyspaceId, NodeId, Nonce, RequestId};
 use quoral::types::key::Key;
 use quoral::types::time::{Mono, WallMs};
-use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
-use quoral::version::cas::holder::{AttemptId, Holder, Token};
-use quoral::version::cas::receipts::{Attempt, Obstacle};
+use quoral::version::cas::command::{
+    Addition, CasWrite, Command, CommandResult, Mutation, Precondition, number_in,
+};
+use quoral::version::cas::holder::{AttemptId, Holder, Release, Token};
+use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::version::Register;
+use quoral::version::hlc::Stamp;
 
-use super::{Check, Role, Setup};
+use super::{Check, Role, Rule, Setup};
 
 /// Records 0 and 1 are the keys. The ledger's records for the two transactions begin here.
 pub const LEDGER: usize = 2;
@@ -30,26 +35,41 @@ pub struct Request {
 }
 
 #[derive(Clone, Hash)]
+enum AnyRunner {
+    Usual(Runner),
+    Opening(OpeningRunner),
+}
+
+#[derive(Clone, Hash)]
 pub struct Actor {
     pub role: Role,
     pub node: NodeId,
     setup: Setup,
-    runner: Option<Runner>,
-    finisher: Option<(Finisher, Token)>,
+    runner: Option<AnyRunner>,
+    finisher: Option<(Finisher, Holder)>,
     /// The call to which the requests belong.
     call: Option<Call>,
     pub requests: Vec<Request>,
     sent: u64,
+    /// Amendments that nobody awaits. The world takes them as late requests.
+    pub forsaken: Vec<Request>,
+    /// What its reads have found last. A purge has the record first.
     seen: Vec<Register>,
     pub answer: Option<Answer>,
     /// What a get or a snapshot has told its client.
     pub told: Vec<Register>,
 }
 
+impl Request {
+    fn was_sent_twice(&self) -> bool {
+        self.command.write().is_some_and(|write| !write.attempt.is_first)
+    }
+}
+
 impl Check {
     pub fn condition(self) -> Precondition {
         match self {
-            Check::Absent => Precondition::Absent,
+            Check::Absent | Check::Creates => Precondition::Absent,
             Check::Written => Precondition::Value("100".into()),
         }
     }
@@ -67,15 +87,19 @@ impl Actor {
     pub fn new(setup: Setup, number: usize) -> Actor {
         let role = setup.roles[number];
         let node = NodeId(number as u64);
-        let (runner, finisher, call, requests, sent, seen, answer, told) = Default::default();
+        let (runner, finisher, call, requests, sent, forsaken, seen, answer, told) = Default::default();
         let mut actor =
-            Actor { role, node, setup, runner, finisher, call, requests, sent, seen, answer, told };
+            Actor { role, node, setup, runner, finisher, call, requests, sent, forsaken, seen, answer, told };
         match role {
-            Role::Transact | Role::Rival => {
-                actor.runner = Some(Runner::new(actor.plan()));
+            Role::Transact | Role::Rival | Role::Script => {
+                actor.runner = Some(match actor.opens() {
+                    true => AnyRunner::Opening(OpeningRunner::new(actor.plan())),
+                    false => AnyRunner::Usual(Runner::new(actor.plan())),
+                });
                 actor.step_runner(Event::Start);
             }
-            Role::Job => actor.finish(actor.token(), Goal::All(Duration::MAX)),
+            Role::Job => actor.finish(Holder::named(actor.token(), AttemptId(0)), Goal::All(Duration::MAX)),
+            Role::Purge => actor.send(LEDGER, Command::Read),
             Role::Write | Role::Get | Role::Snapshot => actor.ask_key(),
         }
         actor
@@ -90,7 +114,11 @@ impl Actor {
         Token([self.transaction() as u8; 16])
     }
 
-    fn breaks(&self, rule: u8) -> bool {
+    pub fn opens(&self) -> bool {
+        (self.node.0 as usize) < self.setup.opening
+    }
+
+    fn breaks(&self, rule: Rule) -> bool {
         self.setup.broken == Some(rule)
     }
 
@@ -100,13 +128,24 @@ impl Actor {
             state: State::Open,
             fingerprint: [0; 16],
             // Without a repeat, the record is deleted as early as it can be.
-            is_named: self.setup.roles.starts_with(&[Role::Transact; 2]),
+            is_named: self.setup.roles.starts_with(&[Role::Transact; 2])
+                && !self.breaks(Rule::RefusalAsksLedger),
             keys: vec![participant(0), participant(1)],
             runner: self.node,
             began: WallMs(0),
             timeout: Duration::from_secs(1),
+            commit_stamp: None,
+            bans: Vec::new(),
         };
-        Plan { token: self.token(), entry, began: Mono(0), is_id_final: !self.breaks(9) }
+        Plan {
+            token: self.token(),
+            entry,
+            began: Mono(0),
+            process: Nonce(0),
+            is_id_final: self.setup.is_id_final && !self.breaks(Rule::RefusalIsRecorded),
+            awaits_releases: self.setup.has_feed && !self.breaks(Rule::FeedAwaitsReleases),
+            is_amended: self.role == Role::Script,
+        }
     }
 
     fn attempt(&mut self) -> Attempt {
@@ -143,10 +182,12 @@ impl Actor {
             Call::Read => self.send(ledger, Command::Read),
             Call::Swap(swap) => {
                 let mut write = swap.write(self.attempt());
-                if self.breaks(1) && swap.entry.state == State::Open {
+                if self.breaks(Rule::OpenBeforeHolds) && swap.entry.state == State::Open {
                     write.mutation = Mutation::Check;
                 }
-                if self.breaks(1) || (self.breaks(4) && self.runner.is_some()) {
+                if self.breaks(Rule::OpenBeforeHolds)
+                    || (self.breaks(Rule::DecisionIsConditional) && self.runner.is_some())
+                {
                     write.condition = None;
                 }
                 self.send(ledger, Command::Write(write));
@@ -155,10 +196,10 @@ impl Actor {
                 for held in keys {
                     self.send(held.key.partition_key()[0].into(), Command::Release(*release));
                 }
-                if self.breaks(5) {
+                if self.breaks(Rule::SuccessAfterReleases) {
                     self.answer = Some(Answer::Committed(Vec::new()));
                 }
-                if self.breaks(6) {
+                if self.breaks(Rule::RecordOutlivesHolds) {
                     let expiry = self.write(Mutation::Delete, None);
                     self.send(ledger, Command::Write(expiry));
                 }
@@ -170,7 +211,12 @@ impl Actor {
 
     fn step_runner(&mut self, event: Event) {
         let mut effects = Vec::new();
-        self.runner.as_mut().expect("a runner").checked_step(Mono(0), event, &mut effects);
+        // The first attempt is slow enough to look for its ban.
+        let now = Mono(if event == Event::Start { 0 } else { 100_000 });
+        match self.runner.as_mut().expect("a runner") {
+            AnyRunner::Usual(runner) => runner.checked_step(now, event, &mut effects),
+            AnyRunner::Opening(runner) => runner.checked_step(now, event, &mut effects),
+        }
         for effect in effects {
             match effect {
                 Effect::Answer(answer) => self.answer = Some(answer),
@@ -178,40 +224,76 @@ impl Actor {
                 Effect::Ask { positions, holder, waits } => {
                     positions.for_each(|key| self.hold(key, holder, waits))
                 }
+                Effect::Amend(holder) => self.amend(holder),
             }
+        }
+    }
+
+    /// Unlike those of a node, these amendments have no condition. So only the holds protect them.
+    fn amend(&mut self, holder: Holder) {
+        let seen = std::mem::take(&mut self.seen);
+        for (key, found) in seen[seen.len() - 2..].iter().enumerate() {
+            let sum = number_in(found.value()).expect("a number") + 1;
+            let write = self.write(Mutation::Put(sum.to_string().into()), None);
+            self.send(key, Command::Hold { write, holder, waits: false });
+        }
+        if self.breaks(Rule::CommitAwaitsAmendments) {
+            self.forsaken = std::mem::take(&mut self.requests);
+            self.step_runner(Event::Asked(vec![
+                HoldState::Judged(
+                    Outcome::Applied { stamp: Stamp(9), sum: 0 },
+                    Stamp(9)
+                );
+                2
+            ]));
         }
     }
 
     fn hold(&mut self, key: usize, holder: Holder, waits: bool) {
         let write = match self.setup.check {
             _ if self.role == Role::Rival => self.write(add(10), None),
+            _ if self.role == Role::Script => self.write(Mutation::Get, None),
+            Some(Check::Creates) if key == 0 => self.write(add(1), Some(Precondition::Absent)),
             Some(check) if key == 0 => self.write(Mutation::Check, Some(check.condition())),
             _ => self.write(add(1), None),
         };
-        if self.breaks(3) && write.mutation == Mutation::Check {
+        if self.breaks(Rule::CheckHolds) && write.mutation == Mutation::Check {
             return self.send(key, Command::Write(write));
         }
-        self.send(key, Command::Hold { write, holder, waits: waits || self.breaks(10) });
+        self.send(
+            key,
+            Command::Hold { write, holder, waits: waits || self.breaks(Rule::KeysAreAwaitedInOrder) },
+        );
     }
 
-    fn finish(&mut self, token: Token, goal: Goal) {
-        self.finisher = Some((Finisher::new(token, goal), token));
-        self.call(token, Call::Read);
+    fn finish(&mut self, holder: Holder, goal: Goal) {
+        self.finisher = Some((Finisher::new(holder.token, goal), holder));
+        self.call(holder.token, Call::Read);
     }
 
     fn step_finisher(&mut self, result: CallResult) {
         let mut effects = Vec::new();
-        let (finisher, token) = self.finisher.as_mut().expect("a finisher");
-        let token = *token;
+        let (finisher, holder) = self.finisher.as_mut().expect("a finisher");
+        let holder = *holder;
         finisher.checked_step(Mono(0), result, &mut effects);
         match effects.remove(0) {
-            finisher::Effect::Call(call) => self.call(token, call),
+            finisher::Effect::Call(Call::Swap(swap)) if self.skips_ban(&swap.entry) => {
+                self.call(holder.token, Call::Release(vec![participant(0)], Release::dropping(holder)));
+            }
+            finisher::Effect::Call(call) => self.call(holder.token, call),
             finisher::Effect::End(_) if self.role == Role::Job => {}
-            finisher::Effect::End(Ending::Uncommitted) => self.told = self.seen.clone(),
+            finisher::Effect::End(Ending::Uncommitted) if self.breaks(Rule::ReadIsRepeated) => {
+                self.told = self.seen.clone()
+            }
             // A write that tried for ever could abort one attempt after the other.
-            finisher::Effect::End(Ending::Done) if self.sent > 2 => {}
-            finisher::Effect::End(Ending::Done) => self.ask_key(),
+            finisher::Effect::End(_) if self.sent > 2 => {}
+            finisher::Effect::End(_) => self.ask_key(),
         }
+    }
+
+    fn skips_ban(&self, banning: &Entry) -> bool {
+        self.breaks(Rule::BanBeforeDrop)
+            || (self.breaks(Rule::BanBesideDecision) && banning.decides(banning.attempt))
     }
 
     /// Takes the next step, if all requests have ended.
@@ -228,56 +310,83 @@ impl Actor {
                 Call::Swap(swap) => swap.result(&all[0]),
                 Call::Release(..) => Some(CallResult::Released),
             });
+            let is_in_doubt = result.is_none() || requests.iter().any(Request::was_sent_twice);
+            if self.runner.is_some() && is_in_doubt && !self.breaks(Rule::DoubtNeedsBan) {
+                self.step_runner(Event::Doubt);
+            }
             match result {
                 _ if self.runner.is_some() => self.step_runner(Event::Called(result)),
                 Some(result) => self.step_finisher(result),
                 None => {}
             }
         } else if self.runner.is_some() {
+            if self.role == Role::Script {
+                self.seen.extend(all.into_iter().flatten().map(|result| result.found));
+            }
             let states = requests.into_iter().map(|request| self.hold_state(request)).collect();
             self.step_runner(Event::Asked(states));
         } else if let Some(all) = all {
-            self.hear_keys(&all);
+            if self.role == Role::Purge { self.purge(&all) } else { self.hear_keys(&all) }
         }
     }
 
     fn hold_state(&self, request: Request) -> HoldState {
-        let is_first = matches!(request.command, Command::Hold { write, .. } if write.attempt.is_first);
-        match request.result.flatten().map(|result| result.outcome) {
-            Some(Ok(outcome)) => HoldState::Judged(outcome),
-            Some(Err(_)) if is_first || self.breaks(11) => HoldState::Wanted,
-            Some(Err(_)) | None => HoldState::Failed(Applied::Maybe),
+        let was_sent_twice = request.was_sent_twice() && !self.breaks(Rule::SecondSendingEndsAttempt);
+        let Some(mut result) = request.result.flatten() else { return HoldState::Failed(Applied::Maybe) };
+        if self.breaks(Rule::HoldsTellStamps) {
+            result.found.stamp = Stamp::default();
+        }
+        HoldState::of(&result, was_sent_twice)
+    }
+
+    /// Reads the record, then its keys, and removes it if it has not changed and no key has its hold.
+    fn purge(&mut self, results: &[CommandResult]) {
+        let is_first_read = self.seen.is_empty();
+        self.seen.extend(results.iter().map(|result| result.found.clone()));
+        let record = &self.seen[0];
+        let Some(entry) = record.value().and_then(|value| Entry::decode(value)) else { return };
+        if self.sent > 0 || (record.expires_at.is_none() && !self.breaks(Rule::BansStay)) {
+            return;
+        }
+        let stamp = record.stamp;
+        match entry.unreleased(self.token()).filter(|_| !self.breaks(Rule::PurgeReadsKeys)) {
+            Some(_) if is_first_read => (0..2).for_each(|key| self.send(key, Command::Read)),
+            Some((_, release))
+                if self.seen.iter().filter_map(Register::holder).any(|one| one.is(&release.holder)) => {}
+            Some(_) | None => {
+                let delete = self.write(Mutation::Delete, Some(Precondition::Stamp(stamp)));
+                self.send(LEDGER, Command::Write(delete));
+            }
         }
     }
 
     fn hear_keys(&mut self, results: &[CommandResult]) {
         let earlier =
             std::mem::replace(&mut self.seen, results.iter().map(|result| result.found.clone()).collect());
+        let has_asked = !earlier.is_empty() || self.breaks(Rule::ReadAsksLedger);
         let holder = match results[0].outcome {
             Err(Obstacle::Held(holder)) => Some(holder),
-            _ => self.seen[0]
-                .holder()
-                .filter(|holder| !self.breaks(7) && earlier.iter().all(|key| key.holder() == Some(*holder))),
+            _ => hold_in_the_way(&self.seen[0], has_asked, WallMs(0)).map(|hold| hold.holder),
         };
         match (self.role, holder) {
             (Role::Snapshot, _) if earlier.is_empty() => self.ask_key(),
             (Role::Snapshot, _) => {
-                if is_snapshot(&earlier, &self.seen) || (self.breaks(8) && earlier == self.seen) {
+                if is_snapshot(&earlier, &self.seen)
+                    || (self.breaks(Rule::SnapshotHasNoHolds) && earlier == self.seen)
+                {
                     self.told = earlier;
                 }
             }
-            (_, Some(Holder { token, attempt })) => {
-                let is_read = self.role == Role::Get;
-                self.finish(
-                    token,
-                    Goal::Key(MetHold {
-                        key: participant(0),
-                        attempt,
-                        is_read,
-                        now: WallMs(60_000),
-                        away: Default::default(),
-                    }),
-                );
+            (_, Some(holder)) => {
+                let may_abort = self.role != Role::Get;
+                let met = MetHold {
+                    key: participant(0),
+                    holder,
+                    may_abort,
+                    now: WallMs(60_000),
+                    away: Default::default(),
+                };
+                self.finish(holder, Goal::Key(met));
             }
             (Role::Get, None) => self.told = self.seen.clone(),
             (_, None) => {}

@@ -7,7 +7,7 @@
 mod actor;
 mod world;
 
-use self::Role::{Get, Job, Rival, Snapshot, Transact, Write};
+use self::Role::{Get, Job, Purge, Rival, Script, Snapshot, Transact, Write};
 use super::{assert_found, assert_sound, effort};
 
 const TO_THE_END: usize = 1_000;
@@ -18,20 +18,53 @@ pub enum Role {
     Transact,
     /// Another transaction, which adds 10 to both keys.
     Rival,
+    /// The same as the first, by holds that read and are then amended.
+    Script,
     /// Adds 100 to the first key, and aborts a holder.
     Write,
     /// Reads the first key, and lets an open holder run.
     Get,
     Snapshot,
-    /// Finishes the first transaction.
+    /// Finishes the first transaction, if that has opened its record.
     Job,
+    /// Removes the record of the first transaction with its receipts, as soon as that is allowed. Its token is then free again.
+    Purge,
 }
 
-/// What the first transaction checks of the first key, instead of adding to it.
+/// What the first transaction demands of the first key. It only checks that key, unless it creates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Check {
     Absent,
     Written,
+    Creates,
+}
+
+/// A rule, or a part of one, in the order of `src/quorum/transaction/mod.rs`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Rule {
+    BanBeforeDrop,
+    BanBesideDecision,
+    HoldHasOneId,
+    CheckHolds,
+    DecisionIsConditional,
+    RefusalAsksLedger,
+    FeedAwaitsReleases,
+    PurgeReadsKeys,
+    ReadAsksLedger,
+    ReadIsRepeated,
+    SnapshotHasNoHolds,
+    RefusalIsRecorded,
+    KeysAreAwaitedInOrder,
+    SecondSendingEndsAttempt,
+    DoubtNeedsBan,
+    BansStay,
+    AmendsOwnHold,
+    CommitAwaitsAmendments,
+    HoldsTellStamps,
+    /// The next three are those below level 14.
+    OpenBeforeHolds,
+    SuccessAfterReleases,
+    RecordOutlivesHolds,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -39,8 +72,11 @@ pub struct Setup {
     roles: &'static [Role],
     faults: u8,
     check: Option<Check>,
-    /// The number of the rule that the actors break.
-    broken: Option<u8>,
+    /// So many of the first actors open their records, as below level 14.
+    opening: usize,
+    has_feed: bool,
+    is_id_final: bool,
+    broken: Option<Rule>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,54 +91,125 @@ pub enum Flaw {
     TornRead,
     Deadlock,
     HoldLeft,
+    LowStamp,
 }
 
 const fn setup(roles: &'static [Role], faults: u8) -> Setup {
-    Setup { roles, faults, check: None, broken: None }
+    Setup { roles, faults, check: None, opening: 0, has_feed: false, is_id_final: true, broken: None }
 }
 
 const CHECKED: Setup = Setup { check: Some(Check::Absent), ..setup(&[Transact, Write], 1) };
 const REFUSED: Setup = Setup { check: Some(Check::Written), ..setup(&[Transact, Transact, Write], 0) };
 
+const CREATED: Setup =
+    Setup { check: Some(Check::Creates), is_id_final: false, ..setup(&[Transact, Transact], 0) };
+const FED: Setup = Setup { has_feed: true, ..setup(&[Transact, Transact], 0) };
+
+const fn opening(setup: Setup) -> Setup {
+    Setup { opening: usize::MAX, ..setup }
+}
+
+fn assert_sound_at_both_levels(setup: Setup) {
+    assert_sound(setup, TO_THE_END, 100);
+    assert_sound(opening(setup), TO_THE_END, 100);
+}
+
 #[test]
 fn a_transaction_is_atomic_beside_writes_reads_and_the_job() {
-    assert_sound(CHECKED, TO_THE_END, 100);
-    assert_sound(setup(&[Transact, Write, Job], effort(0, 1)), TO_THE_END, 100);
-    for roles in [&[Transact, Write], &[Transact, Get], &[Transact, Snapshot], &[Transact, Job]] {
-        assert_sound(setup(roles, effort(1, 2)), TO_THE_END, 100);
+    assert_sound_at_both_levels(CHECKED);
+    assert_sound(opening(setup(&[Transact, Write, Job], effort(0, 1))), TO_THE_END, 100);
+    assert_sound(opening(setup(&[Transact, Job], effort(1, 2))), TO_THE_END, 100);
+    for roles in [&[Transact, Write], &[Transact, Get], &[Transact, Snapshot]] {
+        assert_sound_at_both_levels(setup(roles, effort(1, 2)));
     }
 }
 
 #[test]
 fn repeats_and_rivals_apply_once_and_do_not_deadlock() {
-    assert_sound(setup(&[Transact, Transact], effort(0, 1)), TO_THE_END, 100);
-    assert_sound(setup(&[Transact, Rival], effort(0, 1)), TO_THE_END, 100);
+    assert_sound_at_both_levels(setup(&[Transact, Transact], effort(0, 1)));
+    assert_sound_at_both_levels(setup(&[Transact, Rival], effort(0, 1)));
+    assert_sound(Setup { opening: 1, ..setup(&[Transact, Transact], effort(0, 1)) }, TO_THE_END, 100);
+    assert_sound(CREATED, TO_THE_END, 100);
+    assert_sound(FED, TO_THE_END, 100);
     if effort(false, true) {
-        assert_sound(REFUSED, TO_THE_END, 100);
+        assert_sound_at_both_levels(REFUSED);
+        assert_sound(Setup { opening: 1, ..setup(&[Transact, Transact, Write], 0) }, TO_THE_END, 100);
+    }
+}
+
+#[test]
+fn the_purge_takes_nothing_that_is_still_needed() {
+    for roles in [&[Transact, Write, Purge], &[Transact, Get, Purge]] {
+        assert_sound(setup(roles, effort(0, 1)), TO_THE_END, 100);
+    }
+    assert_sound(setup(&[Transact, Transact, Purge], effort(0, 1)), TO_THE_END, 100);
+    if effort(false, true) {
+        assert_sound(setup(&[Transact, Transact, Write, Purge], 0), TO_THE_END, 100);
+    }
+}
+
+#[test]
+fn amended_holds_lose_no_write() {
+    assert_sound(setup(&[Script, Write], effort(1, 2)), TO_THE_END, 100);
+    assert_sound(setup(&[Script, Rival], effort(0, 1)), TO_THE_END, 100);
+    if effort(false, true) {
+        assert_sound(setup(&[Script, Rival, Write], 0), TO_THE_END, 100);
+    }
+}
+
+fn assert_needed(rule: Rule, setup: Setup, flaw: Flaw) {
+    assert_found(Setup { broken: Some(rule), ..setup }, TO_THE_END, flaw);
+}
+
+/// The rules that hold with and without an open record.
+fn assert_common_rules_are_needed(level: fn(Setup) -> Setup) {
+    for (rule, setup, flaw) in [
+        (Rule::HoldHasOneId, setup(&[Transact, Get], 1), Flaw::Surplus),
+        (Rule::CheckHolds, CHECKED, Flaw::FalseCondition),
+        (Rule::DecisionIsConditional, setup(&[Transact, Write], 0), Flaw::Lost),
+        (Rule::ReadAsksLedger, setup(&[Transact, Get], 0), Flaw::StaleRead),
+        (Rule::SnapshotHasNoHolds, setup(&[Transact, Snapshot], 0), Flaw::TornRead),
+        (Rule::RefusalIsRecorded, REFUSED, Flaw::WrongAnswer),
+        (Rule::KeysAreAwaitedInOrder, setup(&[Transact, Rival], 0), Flaw::Deadlock),
+    ] {
+        assert_needed(rule, level(setup), flaw);
     }
 }
 
 #[test]
 fn each_rule_of_transactions_is_needed() {
+    assert_common_rules_are_needed(|setup| setup);
     for (rule, setup, flaw) in [
-        (1, setup(&[Transact, Get], 0), Flaw::Lost),
-        (2, setup(&[Transact, Get], 1), Flaw::Surplus),
-        (3, CHECKED, Flaw::FalseCondition),
-        (4, setup(&[Transact, Write], 0), Flaw::Lost),
-        (5, setup(&[Transact], 0), Flaw::WrongAnswer),
-        (6, setup(&[Transact, Get], 0), Flaw::Lost),
-        (7, setup(&[Transact, Get], 0), Flaw::StaleRead),
-        (8, setup(&[Transact, Snapshot], 0), Flaw::TornRead),
-        (9, REFUSED, Flaw::WrongAnswer),
-        (10, setup(&[Transact, Rival], 0), Flaw::Deadlock),
+        (Rule::BanBeforeDrop, setup(&[Transact, Write], 0), Flaw::Lost),
+        (Rule::RefusalAsksLedger, CREATED, Flaw::WrongAnswer),
+        (Rule::FeedAwaitsReleases, FED, Flaw::WrongAnswer),
+        (Rule::PurgeReadsKeys, setup(&[Transact, Write, Purge], 0), Flaw::Lost),
+        (Rule::ReadIsRepeated, setup(&[Transact, Get, Purge], 0), Flaw::StaleRead),
+        (Rule::DoubtNeedsBan, setup(&[Transact], 1), Flaw::WrongAnswer),
+        (Rule::BansStay, setup(&[Transact, Write, Purge], 0), Flaw::Lost),
+        (Rule::CommitAwaitsAmendments, setup(&[Script], 0), Flaw::Lost),
+        (Rule::HoldsTellStamps, setup(&[Transact], 0), Flaw::LowStamp),
     ] {
-        assert_found(Setup { broken: Some(rule), ..setup }, TO_THE_END, flaw);
+        assert_needed(rule, setup, flaw);
     }
     if effort(false, true) {
-        assert_found(
-            Setup { broken: Some(11), ..setup(&[Transact, Transact], 1) },
-            TO_THE_END,
+        assert_needed(Rule::BanBesideDecision, setup(&[Transact, Transact, Write, Purge], 0), Flaw::Lost);
+        assert_needed(Rule::AmendsOwnHold, setup(&[Script, Rival, Write], 0), Flaw::Lost);
+    }
+}
+
+#[test]
+fn each_rule_of_opened_records_is_needed() {
+    assert_common_rules_are_needed(opening);
+    // Without an open record, the receipt of the second sending is a second guard.
+    if effort(false, true) {
+        assert_needed(
+            Rule::SecondSendingEndsAttempt,
+            opening(setup(&[Transact, Transact], 1)),
             Flaw::Surplus,
         );
     }
+    assert_needed(Rule::OpenBeforeHolds, opening(setup(&[Transact, Get], 0)), Flaw::Lost);
+    assert_needed(Rule::SuccessAfterReleases, opening(setup(&[Transact], 0)), Flaw::WrongAnswer);
+    assert_needed(Rule::RecordOutlivesHolds, opening(setup(&[Transact, Get], 0)), Flaw::Lost);
 }

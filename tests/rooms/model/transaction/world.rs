@@ -1,18 +1,18 @@
 //! The records, the steps that can come next, and what must hold after each.
 
 use quoral::quorum::transaction::ledger::{Entry, State};
-use quoral::quorum::transaction::runner::Answer;
+use quoral::quorum::transaction::messages::Answer;
 use quoral::types::error::Applied;
 use quoral::types::ids::{MapVersion, NodeId, Nonce};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
-use quoral::version::cas::command::{Command, CommandResult, number_in};
+use quoral::version::cas::command::{Command, CommandResult, Mutation, number_in};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::AttemptId;
-use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Hold, Register};
 use quoral::version::hlc::Stamp;
 
 use super::actor::{Actor, LEDGER, Request};
-use super::{Flaw, Role, Setup};
+use super::{Check, Flaw, Role, Rule, Setup};
 use crate::model::shared::Shared;
 use crate::model::{Start, World};
 
@@ -33,11 +33,12 @@ pub struct Cluster {
     /// Commands whose senders have stopped waiting.
     late: Vec<Request>,
     faults: u8,
-    /// For each transaction, who has committed it.
-    committed: [Option<(NodeId, AttemptId)>; 2],
+    /// For each transaction, who has committed it. A second commit needs a purge.
+    committed: [Vec<(NodeId, AttemptId)>; 2],
+    is_purged: bool,
     /// Whether the first transaction was committed when the get began.
     get_must_see: Option<bool>,
-    is_condition_false: bool,
+    flaw_of_commit: Option<Flaw>,
 }
 
 impl Start for Setup {
@@ -45,8 +46,18 @@ impl Start for Setup {
 
     fn start(self) -> Cluster {
         let actors = (0..self.roles.len()).map(|number| Shared::new(Actor::new(self, number))).collect();
-        let (records, late, faults, committed, get_must_see, is_condition_false) = Default::default();
-        Cluster { setup: self, records, actors, late, faults, committed, get_must_see, is_condition_false }
+        let (records, late, faults, committed, is_purged, get_must_see, flaw_of_commit) = Default::default();
+        Cluster {
+            setup: self,
+            records,
+            actors,
+            late,
+            faults,
+            committed,
+            is_purged,
+            get_must_see,
+            flaw_of_commit,
+        }
     }
 }
 
@@ -61,27 +72,49 @@ impl Cluster {
     }
 
     fn run(&mut self, Request { record, command, .. }: &Request) -> CommandResult {
-        let mut draft = Draft::new(self.records[*record].as_deref(), NOW);
+        let mut base = self.records[*record].as_deref().cloned();
+        let is_put = command.write().is_some_and(|write| matches!(write.mutation, Mutation::Put(_)));
+        if let Some(base) = base.as_mut().filter(|_| is_put && self.setup.broken == Some(Rule::AmendsOwnHold))
+        {
+            base.register.hold = None;
+        }
+        // The stamps of a record go on growing after its purge.
+        let now =
+            Moment { stamp: if self.is_purged && *record == LEDGER { Stamp(100) } else { NOW.stamp }, ..NOW };
+        let mut draft = Draft::new(base.as_ref(), now);
         let result = draft.run(command, None);
         if !draft.is_changed() {
             return result;
         }
         self.records[*record] = Some(Shared::new(draft.finish(BALLOT)));
         if let Some(transaction) = record.checked_sub(LEDGER)
-            && self.committed[transaction].is_none()
             && let Some(entry) = self.register(*record).value().and_then(|value| Entry::decode(value))
             && matches!(entry.state, State::Committed(_))
+            && !self.committed[transaction].contains(&(entry.runner, entry.attempt))
         {
-            self.committed[transaction] = Some((entry.runner, entry.attempt));
-            self.is_condition_false =
-                self.setup.check.is_some_and(|check| !check.condition().holds(self.register(0)));
+            self.committed[transaction].push((entry.runner, entry.attempt));
+            self.flaw_of_commit = self.flaw_of_commit(transaction, &entry);
         }
         result
     }
 
+    fn flaw_of_commit(&self, transaction: usize, entry: &Entry) -> Option<Flaw> {
+        let own_keys = (0..2)
+            .map(|key| self.register(key))
+            .filter(|key| key.holder().is_some_and(|one| one.attempt == entry.attempt));
+        if self.committed[transaction].len() > 1 + usize::from(self.is_purged) {
+            Some(Flaw::Surplus)
+        } else if self.setup.check.is_some_and(|check| !check.condition().holds(self.register(0))) {
+            Some(Flaw::FalseCondition)
+        } else {
+            let greatest = own_keys.map(|key| key.stamp).max();
+            entry.commit_stamp.filter(|stamp| Some(*stamp) <= greatest).map(|_| Flaw::LowStamp)
+        }
+    }
+
     fn is_blocked(&self, request: &Request) -> bool {
         let other = self.register(request.record).holder();
-        matches!(request.command, Command::Hold { waits: true, holder, .. } if other.is_some_and(|other| other != holder))
+        matches!(request.command, Command::Hold { waits: true, holder, .. } if other.is_some_and(|other| !other.is(&holder)))
     }
 
     /// The state after something has happened to one request.
@@ -89,10 +122,17 @@ impl Cluster {
         let mut next = self.clone();
         let mut actor = Actor::clone(&self.actors[number]);
         if actor.role == Role::Get {
-            next.get_must_see.get_or_insert(self.committed[0].is_some());
+            next.get_must_see.get_or_insert(!self.committed[0].is_empty());
         }
         change(&mut next, &mut actor.requests[at]);
+        let Request { command, result, .. } = &actor.requests[at];
+        if actor.role == Role::Purge && command.write().is_some() && next.register(LEDGER).value().is_none() {
+            assert!(result.is_some(), "a purge suffers no fault");
+            next.records[LEDGER] = None;
+            next.is_purged = true;
+        }
         actor.go_on();
+        next.late.append(&mut actor.forsaken);
         next.actors[number] = Shared::new(actor);
         next
     }
@@ -111,33 +151,39 @@ impl Cluster {
         self.delay(request);
         if let Command::Write(write) | Command::Hold { write, .. } = &mut request.command {
             write.attempt.is_first = false;
-            write.attempt.id.0 += u128::from(self.setup.broken == Some(2)) << 64;
+            write.attempt.id.0 += u128::from(self.setup.broken == Some(Rule::HoldHasOneId)) << 64;
         }
     }
 
     /// The keys that a transaction changes.
     fn changed_by(&self, transaction: usize) -> impl Iterator<Item = &Register> {
-        (usize::from(transaction == 0 && self.setup.check.is_some())..2).map(|key| self.register(key))
+        (usize::from(transaction == 0 && self.setup.check.is_some_and(|check| check != Check::Creates))..2)
+            .map(|key| self.register(key))
     }
 
     fn flaw_of_keys(&self, transaction: usize) -> Option<Flaw> {
-        let attempt = self.committed[transaction].map(|(_, attempt)| attempt);
-        self.changed_by(transaction).find_map(|key| match (times_applied(key, transaction), attempt) {
-            (0, None) | (1, Some(_)) => None,
-            (0, Some(_)) => (key.holder().map(|holder| holder.attempt) != attempt).then_some(Flaw::Lost),
-            _ => Some(Flaw::Surplus),
+        let commits = &self.committed[transaction];
+        let is_committed = |hold: &Hold| commits.iter().any(|(_, attempt)| *attempt == hold.holder.attempt);
+        self.changed_by(transaction).find_map(|key| {
+            let is_pending =
+                key.hold.as_ref().is_some_and(|hold| hold.change.is_some() && is_committed(hold));
+            match commits.len() as i64 - times_applied(key, transaction) {
+                ..0 => Some(Flaw::Surplus),
+                missing => (missing > i64::from(is_pending)).then_some(Flaw::Lost),
+            }
         })
     }
 
     fn flaw_of_actor(&self, actor: &Actor) -> Option<Flaw> {
         let transaction = actor.transaction();
-        let committer = self.committed[transaction].map(|(node, _)| node);
+        let commits = &self.committed[transaction];
         let is_right = match actor.answer {
-            Some(Answer::Committed(_)) => {
+            Some(Answer::Committed(_)) if actor.opens() || self.setup.has_feed => {
                 self.changed_by(transaction).all(|key| times_applied(key, transaction) == 1)
             }
-            Some(Answer::Refused(_)) => committer.is_none(),
-            Some(Answer::Failed(Applied::No)) => committer != Some(actor.node),
+            Some(Answer::Committed(_)) => !commits.is_empty(),
+            Some(Answer::Refused(_)) => commits.is_empty(),
+            Some(Answer::Failed(Applied::No)) => commits.iter().all(|(node, _)| *node != actor.node),
             Some(Answer::IdTaken) => false,
             Some(Answer::Failed(Applied::Maybe)) | None => true,
         };
@@ -178,7 +224,10 @@ impl World for Cluster {
                         self.with(number, at, |next, request| request.result = Some(Some(next.run(request)))),
                     );
                 }
-                if self.faults < self.setup.faults && request.command != Command::Read {
+                if self.faults < self.setup.faults
+                    && request.command != Command::Read
+                    && actor.role != Role::Purge
+                {
                     all.push(self.with(number, at, Cluster::fail));
                     all.push(self.with(number, at, Cluster::repeat));
                 }
@@ -194,11 +243,8 @@ impl World for Cluster {
     }
 
     fn flaw(&self) -> Option<Flaw> {
-        if self.is_condition_false {
-            return Some(Flaw::FalseCondition);
-        }
-        (0..2)
-            .find_map(|transaction| self.flaw_of_keys(transaction))
+        self.flaw_of_commit
+            .or_else(|| (0..2).find_map(|transaction| self.flaw_of_keys(transaction)))
             .or_else(|| self.actors.iter().find_map(|actor| self.flaw_of_actor(actor)))
             .or_else(|| self.flaw_at_the_end())
     }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::node::store::offer_batch::OfferBatch;
+use crate::node::store::vote_batch::VoteBatch;
 use crate::storage::{KeyValue, StorageError};
 use crate::types::time::Mono;
 
@@ -135,14 +135,14 @@ fn answers_after(error: StorageError) -> (Node, Vec<Result<Answer, Cause>>) {
     let node = Node::on(storage.clone(), None);
     let writes: Vec<_> = (0..KEYS).map(|key| node.offered_for(key, key, Kind::Quick, 5, true)).collect();
     let (send, answers) = std::sync::mpsc::channel();
-    let mut offers = OfferBatch::for_jobs(writes.len());
+    let mut offers = VoteBatch::default();
     for write in writes {
         let send = send.clone();
-        offers.push(write, VoteTo::Function(Box::new(move |answer| drop(send.send(answer)))));
+        offers.add_offer(write, VoteTo::Function(Box::new(move |answer| drop(send.send(answer)))));
     }
     let mut group = node.committer.writer().write_group(&mut Vec::new()).expect("not failed");
     storage.fail_next_write(error);
-    node.committer.writer().answer_offers(&mut offers, &mut group);
+    node.committer.writer().answer_votes(&mut offers, &mut group);
     node.committer.writer().sync_and_acknowledge(group);
     (node, answers.try_iter().collect())
 }

@@ -1,0 +1,88 @@
+//! A command that its coordinator has not answered yet.
+
+use std::time::Duration;
+
+use super::messages::{CommandId, Decision, Effect};
+use crate::types::error::Applied;
+use crate::types::limits::HOLD_WAIT;
+use crate::types::time::Mono;
+use crate::version::cas::command::{Command, CommandResult};
+use crate::version::cas::holder::Holder;
+use crate::version::cas::receipts::{Obstacle, Serial};
+use crate::version::cas::version::CasBallot;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Pending {
+    pub id: CommandId,
+    pub command: Command,
+    pub deadline: Mono,
+    /// The earliest version that was sent with an effect of this command.
+    pub sent_in: Option<Serial>,
+    /// By the latest draft.
+    pub result: Option<CommandResult>,
+    /// Whether the latest draft has left it out, because it needs room (rule 14).
+    pub lacks_room: bool,
+    /// These two are set once the command has met a hold.
+    parked_behind: Option<Holder>,
+    pub parked_until: Option<Mono>,
+}
+
+/// The order of the commands in a version. Any order is linearizable, because they are all concurrent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    Releases,
+    Writes,
+    /// They run last, so that they find what the ballot of their decision names. A feed relies on that.
+    Reads,
+}
+
+impl Pending {
+    pub fn new(id: CommandId, command: Command, deadline: Mono) -> Pending {
+        Pending {
+            id,
+            command,
+            deadline,
+            sent_in: None,
+            result: None,
+            lacks_room: false,
+            parked_behind: None,
+            parked_until: None,
+        }
+    }
+
+    pub fn pass(&self) -> Pass {
+        match self.command {
+            Command::Release(_) => Pass::Releases,
+            Command::Write(_) | Command::Hold { .. } => Pass::Writes,
+            Command::Read => Pass::Reads,
+        }
+    }
+
+    pub fn answer(self, ballot: Option<CasBallot>) -> Effect {
+        let result = self.result.expect("each command of the batch was part of the draft");
+        Effect::Answer(self.id, Ok(Decision { result, ballot }))
+    }
+
+    pub fn awaited_holder(&self) -> Option<Holder> {
+        match self.result.as_ref()?.outcome {
+            Err(Obstacle::Held(holder)) if self.command.waits() => Some(holder),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    pub fn park(&mut self, now: Mono, holder: Holder) {
+        // The answer must still reach the sender in time.
+        let wait = HOLD_WAIT.min(Duration::from_micros(self.deadline.micros_since(now) / 4));
+        // While the queue moves, the command keeps its place.
+        let is_moving = self.parked_behind.replace(holder) != Some(holder);
+        if self.parked_until.is_none() || (is_moving && wait == HOLD_WAIT) {
+            self.parked_until = Some(now + wait);
+        }
+        // A newer version without its effect is decided.
+        self.sent_in = None;
+    }
+
+    pub fn failure(&self) -> Effect {
+        Effect::Answer(self.id, Err(if self.sent_in.is_some() { Applied::Maybe } else { Applied::No }))
+    }
+}
