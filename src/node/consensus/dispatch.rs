@@ -102,8 +102,8 @@ impl Consensus {
         let stored_key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
         if let Some(own @ 1..) = homes.iter().position(|node| *node == self.me)
             && matches!(&command, Command::Write(write) if write.attempt.droppable().is_some() && !*is_in_doubt)
-            && self.may_vote_quickly(route)
             && self.acceptor.is_quiet(&stored_key.storage_key)
+            && self.may_vote_quickly(route)
             && !self.acceptor.refill.lacks(route.tree())
         {
             homes[..=own].rotate_right(1);

@@ -322,10 +322,20 @@ impl RunningKey {
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
         let quick = self.consensus.may_vote_quickly(&self.route).then_some(*me);
+        let is_usual_coordinator = quick.is_some() && self.route.homes.first() == Some(me);
         let mut promises = acceptor.voter.promises.lock();
         let ballot =
             CasBallot { epoch: self.route.owners().epoch, number: promises.issue(), process, sequel: 0 };
-        Plan { ballot, low_water: promises.low_water(), voters, has_room, quick, moment, random }
+        Plan {
+            ballot,
+            low_water: promises.low_water(),
+            voters,
+            has_room,
+            quick,
+            is_usual_coordinator,
+            moment,
+            random,
+        }
     }
 
     /// Returns the request for a vote on the version.

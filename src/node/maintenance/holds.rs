@@ -18,16 +18,18 @@ use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
 use crate::quorum::transaction::finisher::{Ending, Goal};
 use crate::replica::held_keys::{HeldKeys, Listed, Pointer};
+use crate::replica::stored;
 use crate::ring::route::Route;
 use crate::storage::Batch;
 use crate::storage::schema::StoredKey;
 use crate::telemetry::workers::Work;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
+use crate::types::key::Key;
 use crate::types::limits::{HOLD_LOOK, HOLD_PATIENCE, TIMEOUT_DEFAULT};
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
-use crate::version::cas::holder::RunBy;
+use crate::version::cas::holder::{AttemptId, Holder, Release, RunBy, Token};
 
 /// The first home replica that answers ends a hold. After this much more time the others do too, because the first may not list it.
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
@@ -169,7 +171,7 @@ impl LeftHolds {
             self.consensus.dispatch(&route, &key, &Command::Read, &mut false, deadline).await?.result.found;
         let holder = found.holder().filter(|holder| holder.attempt == pointer.attempt());
         let Some((holder, run_by)) = holder.and_then(|holder| Some((holder, holder.run_by?))) else {
-            return Ok(Ending::Done);
+            return self.outvote(pointer, &route, &key, deadline).await;
         };
         // Nobody may be waiting for the key, so a runner that is there gets all its time.
         let mut met = self.consensus.met(
@@ -180,5 +182,26 @@ impl LeftHolds {
         );
         met.away.push(run_by.node);
         self.consensus.finish(holder.token, Goal::Key(met), deadline).await
+    }
+
+    /// For a hold that a majority does not have. If this replica still does, a repair would spread it, and nobody would list it.
+    async fn outvote(
+        &self,
+        pointer: &Pointer,
+        route: &Route,
+        key: &Key,
+        deadline: Mono,
+    ) -> Result<Ending, Failure> {
+        let storage_key = pointer.storage_key().to_vec();
+        let committer = &self.consensus.acceptor.committer;
+        let own = committer.read_in_background(move |_, storage| stored::load(storage, &storage_key)).await;
+        let own = own.ok().flatten().and_then(|own| own.record.cas().ok()?.register.holder());
+        if own.is_none_or(|holder| holder.attempt != pointer.attempt()) {
+            return Ok(Ending::Done);
+        }
+        // Any release makes a newer version. This one names nobody, because the hold must not be dropped without a ban.
+        let nobody = Command::Release(Release::dropping(Holder::named(Token([0; 16]), AttemptId(0))));
+        self.consensus.dispatch(route, key, &nobody, &mut false, deadline).await?;
+        Ok(Ending::Uncommitted)
     }
 }

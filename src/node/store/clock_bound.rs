@@ -33,7 +33,9 @@ pub async fn keep_ahead(committer: Committer) {
                 until = clock.mono() + KEPT_FOR;
             }
             let now = clock.wall();
-            if !committer.is_within_bound(Stamp::at(WallMs(now.0 + millis(RENEW_BELOW)))) {
+            // A bound that is written already needs only its sync, which has begun.
+            let bound = committer.with_minter(|minter| minter.clock().bound());
+            if bound <= Stamp::at(WallMs(now.0 + millis(RENEW_BELOW))) {
                 committer.with_minter(|minter| minter.clock_mut().observe(Stamp::at(now)));
                 // Each group of jobs begins with a new bound if one is due. If this fails, the next put stores it.
                 let _ = committer.write(Batch::new()).await;

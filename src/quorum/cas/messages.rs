@@ -83,6 +83,9 @@ pub struct Plan {
     pub has_room: bool,
     /// This node, if the round may use quick votes (rule 15).
     pub quick: Option<NodeId>,
+    /// Whether this node is the first home replica, and all others answer. The key's former coordinator then answers its own commands,
+    /// so nobody repeats them here.
+    pub is_usual_coordinator: bool,
     /// Commands are judged at this time.
     pub moment: Moment,
     /// Chooses the pause if the ballot is outbid.

@@ -264,7 +264,8 @@ impl Proposer {
 
     fn note_takeover(&mut self, now: Mono, base: &Option<Arc<CasVersion>>, plan: &Plan) {
         if base.as_ref().is_some_and(|base| !base.receipts.is_made_by(plan.moment.mono.process)) {
-            self.takeover_ends = now + CAS_TAKEOVER;
+            let lasts = if plan.is_usual_coordinator { CAS_AWAKENING } else { CAS_TAKEOVER };
+            self.takeover_ends = self.takeover_ends.max(now + lasts);
         }
     }
 
@@ -400,6 +401,8 @@ impl Proposer {
         if response == Some(Response::Accepted) {
             if !std::mem::replace(&mut votes.has_vote, true) {
                 effects.push(Effect::AcceptOwn(self.poll));
+                // It now depends on another replica.
+                round.patience_ends = round.patience_ends.map(|_| now + QUICK_PATIENCE);
             }
             round.tally.ack(from);
         } else {

@@ -13,7 +13,7 @@ pub const CAS_RECEIPT_VERSIONS: u64 = 4;
 pub const CAS_RECEIPTS_IN_DOUBT: usize = 1_024;
 /// After this time no node sends writes to a coordinator that has stopped, because their connections have been found dead.
 pub const CAS_TAKEOVER: Duration = Duration::from_secs(2);
-/// The same after a quiet key was written, because several replicas may have begun to coordinate it at the same moment.
+/// The same while no replica has failed: several may have begun to coordinate a quiet key at the same moment, and they end soon.
 pub const CAS_AWAKENING: Duration = Duration::from_millis(250);
 /// Any home replica coordinates a key that has not been written for this long.
 pub const CAS_QUIET: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
 use quoral::types::ids::{NodeId, RequestId};
-use quoral::types::limits::{ANNEX_BYTES, CAS_BATCH, CAS_RECEIPTS_IN_DOUBT, CAS_TAKEOVER};
+use quoral::types::limits::{ANNEX_BYTES, CAS_AWAKENING, CAS_BATCH, CAS_RECEIPTS_IN_DOUBT, CAS_TAKEOVER};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation};
@@ -44,6 +44,7 @@ struct Key {
     version: Option<Arc<CasVersion>>,
     /// Whether only one of the replicas shows the version in its promise.
     is_on_minority: bool,
+    is_usual_coordinator: bool,
     annexes: Vec<Annex>,
 }
 
@@ -89,6 +90,7 @@ impl Key {
             low_water: BallotNumber(0),
             has_room: true,
             quick: None,
+            is_usual_coordinator: self.is_usual_coordinator,
             voters: Tally::new([1, 2, 3].map(NodeId), 2),
             moment: Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(1), mono },
             random: 0,
@@ -158,6 +160,21 @@ fn after_a_takeover_a_busy_key_still_judges_what_was_sent_to_its_former_coordina
     key.now = Mono(0) + CAS_TAKEOVER;
     key.run([add(600)]);
     assert_eq!(key.outcome(repeat(add(3))), Err(Obstacle::Forgotten), "the record is small again");
+}
+
+#[test]
+fn a_key_that_returns_to_its_usual_coordinator_soon_has_a_small_record_again() {
+    let mut key = Key { is_usual_coordinator: true, ..Key::default() };
+    key.run([add(1)]);
+    key.machine = Proposer::default();
+    key.process += 1;
+    for first in (10..510).step_by(10) {
+        key.run((first..first + 10).map(add));
+    }
+    assert!(matches!(key.outcome(repeat(add(2))), Ok(Outcome::Applied { sum: 502, .. })));
+    key.now = Mono(0) + CAS_AWAKENING;
+    key.run([add(600)]);
+    assert_eq!(key.outcome(repeat(add(3))), Err(Obstacle::Forgotten));
 }
 
 #[test]

@@ -117,6 +117,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
             low_water: BallotNumber(0),
             has_room: true,
             quick: None,
+            is_usual_coordinator: false,
             voters,
             moment: NOW,
             random: 0,

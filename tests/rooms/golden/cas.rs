@@ -174,6 +174,7 @@ impl ProposerScript {
                     low_water,
                     has_room: !words.contains(&"full"),
                     quick: words.contains(&"quick").then(|| node("n1")),
+                    is_usual_coordinator: false,
                     voters,
                     moment: moment(now, words),
                     random: 0,

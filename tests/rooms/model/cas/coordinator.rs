@@ -169,7 +169,16 @@ impl Cluster<'_> {
         self.feed(
             node,
             Mono(0),
-            Event::Begin(Plan { ballot, low_water, voters, has_room: true, quick, moment, random: 0 }),
+            Event::Begin(Plan {
+                ballot,
+                low_water,
+                voters,
+                has_room: true,
+                quick,
+                is_usual_coordinator: false,
+                moment,
+                random: 0,
+            }),
         );
     }
 

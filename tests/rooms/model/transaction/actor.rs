@@ -114,6 +114,10 @@ impl Actor {
         Token([self.transaction() as u8; 16])
     }
 
+    pub fn is_idle_purge(&self) -> bool {
+        self.role == Role::Purge && self.seen.is_empty()
+    }
+
     pub fn opens(&self) -> bool {
         (self.node.0 as usize) < self.setup.opening
     }

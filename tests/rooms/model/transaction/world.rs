@@ -198,7 +198,11 @@ impl Cluster {
     /// Without a fault, all actors end, and leave no hold.
     fn flaw_at_the_end(&self) -> Option<Flaw> {
         let open = || {
-            self.actors.iter().flat_map(|actor| &actor.requests).filter(|request| request.result.is_none())
+            self.actors
+                .iter()
+                .filter(|actor| !actor.is_idle_purge())
+                .flat_map(|actor| &actor.requests)
+                .filter(|request| request.result.is_none())
         };
         if self.faults > 0 || open().any(|request| !self.is_blocked(request)) {
             None
@@ -215,7 +219,11 @@ impl World for Cluster {
 
     fn next(&self) -> Vec<Cluster> {
         let mut all = Vec::new();
-        for (number, actor) in self.actors.iter().enumerate() {
+        // A purge that finds nothing to remove is the same as one that has not begun.
+        let is_due = self.register(LEDGER).expires_at.is_some() || self.setup.broken == Some(Rule::BansStay);
+        for (number, actor) in
+            self.actors.iter().enumerate().filter(|(_, actor)| is_due || !actor.is_idle_purge())
+        {
             for (at, request) in
                 actor.requests.iter().enumerate().filter(|(_, request)| request.result.is_none())
             {
