@@ -55,6 +55,8 @@ class Cluster:
     redis_keyspace: str | None = None
     # Whether they serve DynamoDB clients, on the port with the offset 4.
     serves_dynamodb: bool = False
+    # The offset of the port at which other nodes reach a node. It listens at 1, so any other offset needs a proxy.
+    peer_offset: int = 1
     # Variables for the next start of a node. Those of the caller win.
     variables: dict[str, str] = field(default_factory=dict)
     # A command that executes the node under its own process id.
@@ -81,7 +83,7 @@ class Cluster:
 
     def start(self, node: int) -> None:
         members = ", ".join(
-            f'{{ id = "{self.id_offset + k:016x}", name = "n{k}", address = "{self.address(k, 1)}" }}'
+            f'{{ id = "{self.id_offset + k:016x}", name = "n{k}", address = "{self.address(k, self.peer_offset)}" }}'
             for k in self.first
         )
         bootstrap = f"nodes = [{members}]" if node in self.first else f'join = ["{self.address(1, 1)}"]'
@@ -100,6 +102,7 @@ class Cluster:
             [listen]
             client = "{self.address(node, 0)}"
             peer = "{self.address(node, 1)}"
+            advertise_peer = "{self.address(node, self.peer_offset)}"
             http = "{self.address(node, 2)}"
             [bootstrap]
             {bootstrap}

@@ -31,7 +31,7 @@ PROBES = 10
 PROXY = 3
 
 
-async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter, delay: float) -> None:
     """One direction of a connection. Reading goes on during the delay, so the throughput is not limited."""
     on_the_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(1024)
 
@@ -49,24 +49,28 @@ async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> N
         data = b"start"
         while data:
             data = await source.read(1 << 16)
-            await on_the_way.put((time.monotonic() + ROUND_TRIP_SECONDS / 2, data))
+            await on_the_way.put((time.monotonic() + delay, data))
 
     await asyncio.gather(deliver(), receive())
 
 
-def start_proxy(cluster: Cluster) -> None:
+def start_proxy(cluster: Cluster, offset: int, real_offset: int, round_trip: float) -> asyncio.AbstractEventLoop:
+    """Listens beside each node, and passes connections on to one of its ports. `round_trip` is in seconds."""
+
     async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         host, port = writer.get_extra_info("sockname")
         with contextlib.suppress(OSError), contextlib.closing(writer):
-            far_reader, far_writer = await asyncio.open_connection(host, port - PROXY)
+            far_reader, far_writer = await asyncio.open_connection(host, port - offset + real_offset)
             with contextlib.closing(far_writer):
-                await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
+                delay = round_trip / 2
+                await asyncio.gather(carry(reader, far_writer, delay), carry(far_reader, writer, delay))
 
     loop = asyncio.new_event_loop()
     for node in cluster.first:
-        host, port = cluster.address(node, PROXY).split(":")
+        host, port = cluster.address(node, offset).split(":")
         loop.run_until_complete(asyncio.start_server(connect, host, int(port)))
     threading.Thread(target=loop.run_forever, daemon=True).start()
+    return loop
 
 
 @contextlib.contextmanager
@@ -200,7 +204,7 @@ def measure(run: Run) -> None:
             while ask(cluster, "status")["upgrade"]:
                 time.sleep(0.1)
         with on_cores(far_cores):
-            start_proxy(far)
+            start_proxy(far, PROXY, 0, ROUND_TRIP_SECONDS)
         proxies = ",".join(far.address(node, PROXY) for node in far.first)
         ask(near, "site", "add", "far", "--at", proxies, "--no-discovery")
         sites = Sites(near, far, far_cores)
