@@ -11,6 +11,7 @@ mod purge;
 mod restart;
 mod shards;
 mod stamps;
+mod votes;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};

@@ -5,10 +5,13 @@ use std::time::Duration;
 use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
+use quoral::replica::stored;
 use quoral::telemetry::workers::Work;
 use quoral::types::limits::REQUEST_MEMORY;
 use quoral::types::time::millis;
+use quoral::version::cas::version::Register;
 
+use super::stored::registers;
 use crate::cas::client::KEYSPACE;
 use crate::cas::stage::{Stage, setup};
 use crate::check::state::holding;
@@ -78,4 +81,29 @@ fn a_request_id_is_free_again_when_its_keyspace_was_dropped() {
     });
     let second = stage.operator.run(&mut stage.cluster, transact());
     assert!(second.applied && second != first);
+}
+
+#[test]
+fn the_purge_releases_the_keys_of_a_commit_before_it_removes_the_record() {
+    apart!();
+    let weather = Weather { latency_min: 1, latency_max: 1, random_order: false, tick_ms: 100 };
+    let purge = Some(Purge { grace_ms: 5_000, age_ms: 4_000 });
+    let upkeep = Upkeep { window_ms: Some(0), purge, ..Upkeep::USUAL };
+    let mut stage = Stage::new(Setup { weather, upkeep, sync_ms: 400, ..setup(1, 1, 1) });
+    assert!(stage.operator.run(&mut stage.cluster, transact()).applied);
+    stage.cluster.crash(0, Cluster::LOSES_ALL, false);
+    stage.cluster.bounce(0);
+    stage.wait_out(Stage::unconnected).unwrap();
+    // As on a replica that has got the holds as copies.
+    stage.service(0).coordinator.consensus.acceptor.voter.held.lock().0.clear();
+    stage.cluster.run_for(10_000);
+    assert_eq!(registers(&stage, 0, KEYSPACE).iter().filter_map(Register::holder).count(), 2);
+
+    let Stage { mut cluster, operator, .. } = stage;
+    // No client of a simulation may run for ten minutes.
+    drop(operator);
+    cluster.run_for(millis(REQUEST_MEMORY) + 120_000);
+    let storage = &*cluster.hosts[0].storage;
+    let has_value = |key: &Vec<u8>| stored::load(storage, key).unwrap().unwrap().record.has_value();
+    assert_eq!(Vec::from_iter(holding(storage).keys().map(has_value)), [true, true]);
 }
