@@ -148,7 +148,7 @@ impl LeftHolds {
         let acceptor = &self.consensus.acceptor;
         let ended = async {
             if self.end(&pointer, age).await? == Ending::Done {
-                // The vote for the release has done that already, unless this replica has missed it.
+                // A replica deletes the pointer when it votes for the release. This covers one that missed that vote.
                 let mut batch = Batch::new();
                 batch.delete(pointer.key());
                 if acceptor.voter.held.lock().0.contains_key(&pointer) {

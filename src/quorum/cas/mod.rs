@@ -49,7 +49,7 @@
 //! 19. **The request carries the replica's *ticket*, which changes with each fence and restart.** An old ticket is refused. Otherwise the
 //!     coordinator loses its disk, no fence knows the ballot, and the late request erases a write.
 //!
-//! Any home replica coordinates the write of a quiet key (`src/node/consensus/dispatch.rs`). That saves the way to the first one.
+//! Any home replica coordinates the write of a quiet key (`src/node/consensus/dispatch.rs`). So the write is not forwarded.
 //!
 //! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
 //!

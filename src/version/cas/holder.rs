@@ -18,7 +18,7 @@ pub struct Token(pub [u8; 16]);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AttemptId(pub u64);
 
-/// Stands in the place of the attempt in an encoded holder. The attempt and its [`RunBy`] follow.
+/// A reserved ID that marks the longer encoding of a holder. The real attempt ID and its [`RunBy`] follow it.
 const WITH_RUNNER: AttemptId = AttemptId(u64::MAX);
 
 impl AttemptId {
