@@ -44,7 +44,7 @@ impl Annexes {
     }
 
     pub fn find(&self, key: KeyHash, topic: Topic) -> Option<CommandResult> {
-        self.kept.range((key, 0)..(key, self.count)).rev().find_map(|(_, annex)| annex.find(topic)).cloned()
+        self.kept.range((key, 0)..(key, self.count)).rev().find_map(|(_, annex)| annex.find(topic))
     }
 }
 
@@ -53,19 +53,21 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::types::ids::RequestId;
     use crate::version::cas::program_reply::ProgramReply;
-    use crate::version::cas::receipts::Outcome;
+    use crate::version::cas::receipts::{Outcome, ReplyNote};
+
+    fn outcome(id: u128) -> Outcome {
+        Outcome::Replied(ReplyNote::of(&id.to_be_bytes()))
+    }
 
     fn topic(id: u128) -> Topic {
-        Topic::outcome_of(RequestId(id), [0; 4])
+        Topic::Details(outcome(id))
     }
 
     fn annex(id: u128, reply: &Bytes) -> Arc<Annex> {
         let reply = Some(ProgramReply::Encoded(reply.clone()));
-        let mut annex = Annex::default();
-        annex.add(topic(id), CommandResult { reply, ..CommandResult::of_receipt(Outcome::Unchanged) });
-        Arc::new(annex)
+        let details = vec![CommandResult { reply, ..CommandResult::of_receipt(outcome(id)) }];
+        Arc::new(Annex { details, outcomes: Vec::new() })
     }
 
     #[test]

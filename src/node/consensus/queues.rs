@@ -4,7 +4,7 @@
 //! 1. A key has one driver at most, and no command waits for a driver that is gone.
 //! 2. The head starts take about twice `CAS_HEAD_START_BYTES` at most. Losing one costs only a round trip.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -101,12 +101,15 @@ pub(super) enum Added {
     Nothing,
 }
 
+/// Each write looks up its key and adds it again. A tree would move several of these large entries for that.
+type HeadStarts = HashMap<KeyHash, HeadStart, foldhash::fast::FixedState>;
+
 /// The keys that this node coordinates.
 #[derive(Default)]
 pub(super) struct Queues {
     open: BTreeMap<KeyHash, OpenKey>,
-    young: BTreeMap<KeyHash, HeadStart>,
-    old: BTreeMap<KeyHash, HeadStart>,
+    young: HeadStarts,
+    old: HeadStarts,
     young_bytes: usize,
 }
 

@@ -47,8 +47,7 @@ impl Writer {
         }
         let now = self.clock.wall();
         let settled_before = now.0.saturating_sub(REQUEST_MEMORY.as_millis() as u64);
-        let has_xxh3 = self.level().brings().xxh3_checksums;
-        let format = if has_xxh3 { schema::XXH3_VALUE_VERSION } else { schema::VALUE_VERSION };
+        let format = self.value_format();
         let mut puts = Batch::new();
         let mut records = Vec::with_capacity(page.records.len());
         for (position, incoming) in page.records.iter().enumerate() {

@@ -19,7 +19,7 @@ use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
 use crate::ring::release::ReleaseLevel;
-use crate::storage::{Batch, Storage};
+use crate::storage::{Batch, Storage, schema};
 use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
@@ -130,6 +130,11 @@ impl Writer {
     /// The level of the data directory. It gets the level of a cluster map before that map is used.
     pub(super) fn level(&self) -> ReleaseLevel {
         (*self.directory_level.lock()).max(self.map.borrow().level)
+    }
+
+    /// The format of stored values with the quickest checksum that each release of this level reads.
+    pub(super) fn value_format(&self) -> u8 {
+        if self.level().brings().xxh3_checksums { schema::XXH3_VALUE_VERSION } else { schema::VALUE_VERSION }
     }
 
     /// Adds the outcomes of requests to the batch that stores their versions. Call this only once for a batch.

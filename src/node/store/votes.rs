@@ -12,6 +12,7 @@ use super::prepared::Prepared;
 use super::reserve::Share;
 use super::writer::{Writer, load_cause};
 use crate::quorum::cas::messages::Response;
+use crate::replica::fetch::fetch_for_get;
 use crate::replica::held_keys::Pointer;
 use crate::replica::mint::put_number;
 use crate::replica::partition_copies::Condition;
@@ -35,8 +36,8 @@ struct Judged {
 }
 
 impl Judged {
-    fn add_to<'a>(&self, prepared: &mut Prepared<'a>, Vote { storage_key, bytes, .. }: &'a Vote) {
-        prepared.batch.put(storage_key.clone(), stored::encode(storage_key, None, bytes));
+    fn add_to<'a>(&self, prepared: &mut Prepared<'a>, format: u8, Vote { storage_key, bytes, .. }: &'a Vote) {
+        prepared.batch.put(storage_key.clone(), stored::encode_as(format, storage_key, bytes));
         prepared.records.push((storage_key, self.change));
         if let Some(pointer) = &self.ended_hold {
             prepared.batch.delete(pointer.key());
@@ -100,6 +101,7 @@ impl Writer {
     pub(super) fn accept(&self, votes: &[Vote]) -> Result<Vec<Response>, Cause> {
         let judged: Vec<Judged> =
             votes.iter().map(|vote| self.judge(vote, votes.len() > 1)).collect::<Result<_, _>>()?;
+        let format = self.value_format();
         let mut prepared = Prepared::for_records(votes.len());
         let mut responses = Vec::with_capacity(votes.len());
         let mut accepted = Vec::with_capacity(votes.len());
@@ -109,7 +111,7 @@ impl Writer {
             responses.push(begun.map_or_else(Response::Outbid, |()| Response::Accepted));
             if begun.is_ok() {
                 self.force_sync(&vote.storage_key);
-                judged.add_to(&mut prepared, vote);
+                judged.add_to(&mut prepared, format, vote);
                 accepted.push((vote, judged));
             }
         }
@@ -132,15 +134,15 @@ impl Writer {
     fn judge(&self, vote: &Vote, is_in_company: bool) -> Result<Judged, Cause> {
         let Vote { storage_key, tree, version, bytes, .. } = vote;
         self.copies.lock().check(Condition::Counts(*tree, version.ballot.epoch)).map_err(copy_cause)?;
-        // The promise has just read this record, or the last vote has written it. So it is in a cache.
-        let old = stored::load(&*self.storage, storage_key).map_err(|error| {
+        // The promise has just read this record, or the last vote has written it. So it is in a cache. Its receipts don't matter here.
+        let old = fetch_for_get(&*self.storage, storage_key).map_err(|error| {
             if let LoadError::Damaged(_) = error {
                 self.suspect(storage_key);
             }
             load_cause(&error)
         })?;
-        let old = old.map(|old| old.record);
-        let grows = version.register.bytes() > old.as_ref().map_or(0, Record::payload_bytes);
+        let old = old.as_ref().map(|old| &*old.record);
+        let grows = version.register.bytes() > old.map_or(0, Record::payload_bytes);
         let mut share = None;
         if grows && let Err(full) = self.check_room(bytes.len()) {
             share = self.share_for(storage_key, version);
@@ -150,10 +152,9 @@ impl Writer {
                 return Err(self.disk_full());
             }
         }
-        let stored =
-            old.as_ref().map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
+        let stored = old.map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
         let record = Record::Cas(version.clone());
-        let before = old.as_ref().map(Record::digest);
+        let before = old.map(Record::digest);
         let change = Change { before, after: Some(record.digest()), dead_since: record.dead_since() };
         let pointer = |version: &CasVersion| Pointer::of(storage_key, &version.register.holder()?);
         let (old_hold, new_hold) = (stored.and_then(|stored| pointer(stored)), pointer(version));

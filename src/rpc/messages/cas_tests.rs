@@ -74,7 +74,7 @@ fn an_annex_arrives_with_its_version() {
     let result = draft.run(&Command::Write(write.clone()), None);
     let topic = Topic::details_of(&write, result.outcome.expect("it has run")).expect("a long reply");
     let annex = draft.split_off_annex(Footing::Settled);
-    assert_eq!(annex.find(topic), Some(&result));
+    assert_eq!(annex.find(topic).as_ref(), Some(&result));
 
     let ballot = CasBallot { epoch: MapVersion(1), number: BallotNumber(2), process: Nonce(3), sequel: 4 };
     let version = Arc::new(draft.finish(ballot));

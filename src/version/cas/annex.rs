@@ -9,64 +9,65 @@
 use serde::{Deserialize, Serialize};
 
 use super::command::{CasWrite, CommandResult, Mutation};
-use super::receipts::Outcome;
-use crate::types::hash;
+use super::receipts::{Outcome, Receipt};
 use crate::types::ids::RequestId;
 
-/// The name of an entry, among those of one key. Nodes of different releases must compute the same one.
+/// The name of an entry, among those of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Topic([u8; 16]);
-
-#[derive(Serialize)]
-enum Subject {
+pub enum Topic {
+    /// The outcome of the write with this id and fingerprint.
     Outcome { id: u128, fingerprint: [u8; 4] },
+    /// The long reply, or the touched value, whose digest is in this outcome.
     Details(Outcome),
 }
 
 impl Topic {
-    fn of(subject: &Subject) -> Topic {
-        Topic(postcard::to_io(subject, hash::Hasher::new()).expect("a hasher takes any bytes").finish())
-    }
-
-    /// The outcome of the write with this id and fingerprint.
     pub fn outcome_of(id: RequestId, fingerprint: [u8; 4]) -> Topic {
-        Topic::of(&Subject::Outcome { id: id.0, fingerprint })
+        Topic::Outcome { id: id.0, fingerprint }
     }
 
-    /// The long reply, or the touched value, that belongs to the outcome of a write. `None` if the outcome is the whole answer.
+    /// `None` if the outcome is the whole answer to the write.
     pub fn details_of(write: &CasWrite, outcome: Outcome) -> Option<Topic> {
         let has_details = match outcome {
             Outcome::Replied(note) => note.is_digest(),
             Outcome::Applied { sum, .. } => write.mutation == Mutation::GetAndTouch && sum != 0,
             Outcome::Unchanged | Outcome::NotANumber | Outcome::Overflow => false,
         };
-        has_details.then(|| Topic::of(&Subject::Details(outcome)))
+        has_details.then_some(Topic::Details(outcome))
     }
 }
 
 /// Nodes send this type to each other from level 14 on.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Annex {
-    entries: Vec<(Topic, CommandResult)>,
+    /// Each is listed under its own outcome.
+    pub details: Vec<CommandResult>,
+    /// The receipts that the version has dropped. A busy key has one for each write, so they are passed on as they are.
+    pub outcomes: Vec<Receipt>,
 }
 
 impl Annex {
-    pub fn add(&mut self, topic: Topic, result: CommandResult) {
-        self.entries.push((topic, result));
+    pub fn find(&self, topic: Topic) -> Option<CommandResult> {
+        match topic {
+            Topic::Outcome { id, fingerprint } => {
+                let is_named = |receipt: &&Receipt| receipt.id == id && receipt.fingerprint == fingerprint;
+                self.outcomes.iter().find(is_named).map(|receipt| CommandResult::of_receipt(receipt.outcome))
+            }
+            Topic::Details(outcome) => {
+                self.details.iter().find(|result| result.outcome == Ok(outcome)).cloned()
+            }
+        }
     }
 
-    pub fn find(&self, topic: Topic) -> Option<&CommandResult> {
-        self.entries.iter().find(|(other, _)| *other == topic).map(|(_, result)| result)
-    }
-
-    /// That of a usual write is.
+    /// The annex of a usual write is empty.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.details.is_empty() && self.outcomes.is_empty()
     }
 
     /// The memory that it takes.
     pub fn bytes(&self) -> usize {
-        let details: usize = self.entries.iter().map(|(_, result)| result.bytes()).sum();
-        self.entries.capacity() * size_of::<(Topic, CommandResult)>() + details
+        let values: usize = self.details.iter().map(CommandResult::bytes).sum();
+        let details = self.details.capacity() * size_of::<CommandResult>();
+        values + details + self.outcomes.capacity() * size_of::<Receipt>()
     }
 }

@@ -17,7 +17,6 @@ use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
 use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
 use crate::types::hash;
-use crate::types::ids::RequestId;
 use crate::types::limits::{ANNEX_BYTES, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, CAS_RECEIPTS_IN_DOUBT};
 use crate::types::time::{ClockReading, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
@@ -104,9 +103,9 @@ impl Draft {
         let result = self.result_of(command, sent_in);
         if result.has_details()
             && let (Some(write), Ok(outcome)) = (command.write(), result.outcome)
-            && let Some(topic) = Topic::details_of(write, outcome)
+            && Topic::details_of(write, outcome).is_some()
         {
-            self.annex.add(topic, result.clone());
+            self.annex.details.push(result.clone());
         }
         result
     }
@@ -182,10 +181,7 @@ impl Draft {
         let dropped = self.receipts.trim_at(now, count, CAS_RECEIPT_VERSIONS);
         let mut annex = std::mem::take(&mut self.annex);
         if footing != Footing::Undecided {
-            for receipt in dropped {
-                let topic = Topic::outcome_of(RequestId(receipt.id), receipt.fingerprint);
-                annex.add(topic, CommandResult::of_receipt(receipt.outcome));
-            }
+            annex.outcomes = dropped;
         }
         annex
     }

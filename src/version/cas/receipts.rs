@@ -301,11 +301,6 @@ impl Receipts {
         is_needed
     }
 
-    /// Does the same as [`Receipts::trim_at`] while no receipt is old.
-    pub fn trim_to(&mut self, count: usize, versions: u64) -> Vec<Receipt> {
-        self.trim_at(WallMs(0), count, versions)
-    }
-
     /// Keeps the pinned receipts, all of the latest `versions`, and at most the latest `count` others. Of those that nobody should
     /// await any more it keeps fewer. Any numbers are safe. Returns the dropped receipts for which a sender may still wait.
     pub fn trim_at(&mut self, now: WallMs, count: usize, versions: u64) -> Vec<Receipt> {

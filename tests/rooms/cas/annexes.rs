@@ -102,11 +102,11 @@ impl Key {
         self.run([write])[0].outcome
     }
 
-    fn annexed(&self, topic: Topic) -> Option<&CommandResult> {
+    fn annexed(&self, topic: Topic) -> Option<CommandResult> {
         self.annexes.iter().find_map(|annex| annex.find(topic))
     }
 
-    fn annexed_outcome(&self, write: &CasWrite) -> Option<&CommandResult> {
+    fn annexed_outcome(&self, write: &CasWrite) -> Option<CommandResult> {
         self.annexed(Topic::outcome_of(write.attempt.id, write.fingerprint()))
     }
 }
@@ -187,7 +187,7 @@ fn writes_with_large_answers_are_spread_over_versions_in_their_order() {
     assert!(results.is_sorted_by_key(|result| result.found.stamp));
     for (touch, result) in touches.iter().zip(&results) {
         let topic = Topic::details_of(touch, result.outcome.expect("applied")).expect("it has a value");
-        assert!(key.annexed(topic) == Some(result));
+        assert!(key.annexed(topic).as_ref() == Some(result));
     }
 }
 

@@ -68,7 +68,7 @@ fn no_write_is_judged_again_within_ten_minutes() {
             }
             let outcome = pick(&mut random, &[applied(now), applied(now), Outcome::Unchanged]);
             receipts.add(attempt, FINGERPRINT, outcome);
-            receipts.trim_to(kept, random.random_range(0..=CAS_RECEIPT_VERSIONS));
+            receipts.trim_at(WallMs(0), kept, random.random_range(0..=CAS_RECEIPT_VERSIONS));
             // Whoever repeats a write does not believe the "unchanged" of its first attempt.
             if outcome != Outcome::Unchanged || !is_timed_first {
                 final_outcomes.insert(attempt.id, outcome);
@@ -99,7 +99,7 @@ fn a_busy_key_keeps_a_bounded_number_of_receipts_and_none_after_ten_minutes() {
                     }
                 }
             }
-            receipts.trim_to(CAS_RECEIPTS, CAS_RECEIPT_VERSIONS);
+            receipts.trim_at(WallMs(0), CAS_RECEIPTS, CAS_RECEIPT_VERSIONS);
         }
         let found: Vec<_> = taken
             .iter()

@@ -263,7 +263,7 @@ struct ReceiptsScript {
 }
 
 impl ReceiptsScript {
-    fn annexed_details(&self, command: &Command, result: &CommandResult) -> Option<&CommandResult> {
+    fn annexed_details(&self, command: &Command, result: &CommandResult) -> Option<CommandResult> {
         let topic = Topic::details_of(command.write()?, result.outcome.ok()?)?;
         self.annexes.iter().find_map(|annex| annex.find(topic))
     }
@@ -291,7 +291,7 @@ impl Scripted for ReceiptsScript {
             let result = draft.run(&command, None);
             lines.push(match self.annexed_details(&command, &result) {
                 Some(details) => {
-                    format!("{}, and an annex has: {}", show_result(&result), show_result(details))
+                    format!("{}, and an annex has: {}", show_result(&result), show_result(&details))
                 }
                 None => show_result(&result),
             });
@@ -299,7 +299,7 @@ impl Scripted for ReceiptsScript {
         if draft.is_changed() {
             self.annexes.push(draft.split_off_annex(Footing::Settled));
             let version = self.version.insert(draft.finish(ballot("1.1.0")));
-            version.receipts.trim_to(self.keep, 0);
+            version.receipts.trim_at(WallMs(0), self.keep, 0);
             lines.push(format!(
                 "version value={} pinned={}",
                 show_value(&version.register),

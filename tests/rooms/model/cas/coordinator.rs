@@ -308,7 +308,7 @@ impl Cluster<'_> {
                 .for_each(|home| self.hear(from, home, Response::Accepted));
         }
         if let Some(count) = self.setup.receipts {
-            Arc::make_mut(&mut version).receipts.trim_to(count, 0);
+            Arc::make_mut(&mut version).receipts.trim_at(WallMs(0), count, 0);
         }
         if !self.setup.keeps(Rule::Receipts) {
             Arc::make_mut(&mut version).receipts = Receipts::default();
