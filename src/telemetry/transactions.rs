@@ -37,7 +37,7 @@ impl TransactionMetrics {
         registry.register("unfinished", help, metrics.unfinished.clone());
         let help = "For how long this node has seen the oldest unfinished transaction";
         registry.register("oldest_seconds", help, metrics.oldest_seconds.clone());
-        let help = "Small records that this node keeps for good, so that a transaction of a failed node can't commit later";
+        let help = "Small records that this node keeps so that an aborted transaction can't commit later";
         registry.register("bans", help, metrics.bans.clone());
         registry.register("paused", "Transactions that have waited for a backup", metrics.paused.clone());
         let help = "The longest of these waits since the node started";

@@ -104,6 +104,7 @@ fn operation(operation: proto::Operation) {
             again!(Propose, propose);
         }
         Some(Asked::Annexes(request, _)) => again!(Annexes, request),
+        Some(Asked::Runner(request, _)) => again!(Runner, request),
         Some(Asked::Fence(fence, _)) => again!(Fence, fence),
         Some(Asked::ListJournal(request, _)) => again!(ListJournal, request),
         Some(Asked::FetchListed(request, _)) => again!(FetchListed, request),

@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -239,6 +239,9 @@ pub mod operation {
         AcceptAnnexed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "91")]
         AskAnnexes(::prost::bytes::Bytes),
+        /// From level 14 on: the question to the runner of a transaction whether a ban may be removed.
+        #[prost(bytes, tag = "92")]
+        AskRunner(::prost::bytes::Bytes),
         /// Not used, and refused: offers travel in `Operations.frame`.
         #[prost(message, tag = "44")]
         Offer(super::Offer),
@@ -653,7 +656,7 @@ pub mod answer {
         /// How many records were deleted.
         #[prost(uint32, tag = "31")]
         PurgedDead(u32),
-        /// To `prepare`, `accept`, `propose`, `fence`, `accept_annexed` and `ask_annexes`.
+        /// To `prepare`, `accept`, `propose`, `fence`, `accept_annexed`, `ask_annexes` and `ask_runner`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
         /// Not used: votes travel in `Answers.frame`.

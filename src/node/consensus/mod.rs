@@ -45,6 +45,7 @@ use crate::node::host::env::Clock;
 use crate::node::host::request_loop::Loops;
 use crate::node::peers::links::Links;
 use crate::node::store::job::Voter;
+use crate::quorum::transaction::bans::OwnAttempts;
 use crate::replica::mint::stored_number;
 use crate::replica::promises::Promises;
 use crate::replica::stored::LoadError;
@@ -68,6 +69,8 @@ pub struct Consensus {
     tickets: Arc<Mutex<BTreeMap<NodeId, VoterTicket>>>,
     /// Held while the ledger is created or fetched, so that the first transactions don't compete for the next cluster map.
     ledger_turn: tokio::sync::Mutex<()>,
+    /// The attempts of transactions whose bans must stay.
+    pub attempts: Mutex<OwnAttempts>,
     /// The loops that drive the keys.
     pub keys: Loops<KeyOrder>,
 }
@@ -103,6 +106,7 @@ impl Consensus {
             queues: Arc::default(),
             tickets: Arc::default(),
             ledger_turn: Default::default(),
+            attempts: Mutex::new(OwnAttempts::new(links.process())),
             keys: Loops::default(),
         }))
     }

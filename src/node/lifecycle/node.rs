@@ -46,6 +46,7 @@ use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
+use crate::node::maintenance::bans::LeftBans;
 use crate::node::maintenance::expiry::Expiry;
 use crate::node::maintenance::holds::LeftHolds;
 use crate::node::maintenance::journals::Trimmer;
@@ -377,6 +378,10 @@ impl Node {
         node.tasks.spawn(
             "holds",
             LeftHolds { consensus: consensus.clone(), admission: core.admission.clone() }.run(),
+        );
+        node.tasks.spawn(
+            "bans",
+            LeftBans { consensus: consensus.clone(), admission: core.admission.clone() }.run(),
         );
         node.tasks.spawn("clock bound", clock_bound::keep_ahead(core.committer.clone()));
         node.tasks.spawn("expiry", Expiry { consensus, admission: core.admission.clone() }.run());

@@ -11,6 +11,7 @@
 //! - [`expiry`] deletes the `cas` values and the items of DynamoDB tables whose TTL has ended.
 //! - [`holds`] frees the keys that the transactions of failed nodes have held.
 //! - [`transactions`] finishes the records that such transactions have opened below level 14, and counts what they have left.
+//! - [`bans`] removes the bans of aborted transactions that can no longer commit.
 //! - [`census`] estimates how many live and dead rows each keyspace has.
 //!
 //! The first three read through the whole storage or a large part of it. So they work in small steps with a
@@ -33,6 +34,7 @@
 //! A damaged block of a table becomes a *lost range*, in which reads fail (`src/storage/upkeep.rs`). `src/node/maintenance/lost.rs` asks the
 //! other replicas for its pages (`src/replica/salvage.rs`), `src/replica/range_heal.rs` decides, and `src/node/store/lost.rs` writes them.
 
+pub mod bans;
 pub mod census;
 pub mod expiry;
 pub mod holds;

@@ -1,5 +1,5 @@
 //! Finishes the opened records whose runners have died or given up (`src/quorum/transaction/finisher.rs`). It also sets the metrics of
-//! what transactions have left: those records, the holds of `holds.rs`, and bans.
+//! what transactions have left: those records, and the holds of `holds.rs`.
 //!
 //! Each node reads its own entries of the ledger's index. The age of an entry counts from when this node first saw it, so no wrong clock
 //! delays the work. A request that meets a hold does not wait for this job.
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::node::admission::Admission;
@@ -16,7 +17,7 @@ use crate::node::host::log_pace::LogPace;
 use crate::quorum::transaction::finisher::Goal;
 use crate::quorum::transaction::ledger::{Entry, ONLY_BANS};
 use crate::replica::index::{ListEntries, Unlisted};
-use crate::replica::stored;
+use crate::replica::stored::{self, LoadError};
 use crate::ring::layout::ClusterMap;
 use crate::ring::ledger::{LEDGER, UNFINISHED};
 use crate::ring::route::Route;
@@ -40,9 +41,6 @@ const PASS_ENTRIES: usize = 1 << 16;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How many transactions are finished at once while there is no backlog.
 const FINISHED_AT_ONCE: usize = 32;
-
-/// Bans are never deleted, so they are counted less often the more there are: about so many in each `LOOK_EVERY`.
-const BANS_OF_LOOK: usize = 1_000;
 
 /// The job, with what it uses of the node.
 pub struct Abandoned {
@@ -68,17 +66,11 @@ impl Abandoned {
         let mut pace = LogPace::default();
         let mut seen = Seen::new();
         let mut rest = LOOK_EVERY;
-        let mut next_count = self.now();
         while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
             tokio::time::sleep(std::mem::replace(&mut rest, LOOK_EVERY)).await;
             self.consensus.acceptor.backups.expire();
             if self.admission.check_serving().is_err() {
                 continue;
-            }
-            if self.now() >= next_count
-                && let Ok(bans) = self.count_bans().await
-            {
-                next_count = self.now() + LOOK_EVERY * (bans / BANS_OF_LOOK) as u32;
             }
             match self.pass(&mut seen).await {
                 Ok(until_next) => rest = until_next,
@@ -177,22 +169,10 @@ impl Abandoned {
         )
     }
 
-    async fn count_bans(&self) -> Result<usize, Failure> {
-        let filter = Filter { eq: Some(ONLY_BANS.to_string()), ..Filter::default() };
-        let mut count = 0;
-        self.each_entry(&filter, |_, _| {
-            count += 1;
-            true
-        })
-        .await?;
-        self.consensus.acceptor.metrics.transactions.bans.set(count as i64);
-        Ok(count)
-    }
-
     async fn list(&self, before: &Seen) -> Result<Seen, Failure> {
         let filter = Filter { start: Some((ONLY_BANS + 1).to_string()), ..Filter::default() };
         let mut listed = Vec::new();
-        self.each_entry(&filter, |entry, key| {
+        each_entry(&self.consensus, &filter, None, |entry, key| {
             listed.push((entry.to_vec(), key));
             listed.len() < PASS_ENTRIES
         })
@@ -214,56 +194,60 @@ impl Abandoned {
         };
         Ok(read.await.into_iter().map(with_age).collect())
     }
+}
 
-    /// Visits this node's entries of the ledger's index, until `visit` returns false.
-    async fn each_entry(
-        &self,
-        filter: &Filter,
-        mut visit: impl FnMut(&[u8], Key) -> bool,
-    ) -> Result<(), Failure> {
-        let map = self.consensus.maps.current();
-        let Some(keyspace) = map.keyspace(LEDGER).map(|ledger| ledger.id) else { return Ok(()) };
-        let Some((id, index)) = map.modes.index(keyspace, UNFINISHED) else { return Ok(()) };
-        let mut range = Bounds::of(index, filter)?.entries(None);
-        let partitions = map.partitions;
-        loop {
-            let request = ListEntries {
-                keyspace,
-                id,
-                range: range.clone(),
-                reverse: false,
-                most: SWEEP_RECORDS as u16,
-            };
-            let committer = &self.consensus.acceptor.committer;
-            let (listed, more) =
-                match committer.read_in_background(move |_, storage| request.read(storage, partitions)).await
-                {
-                    Ok(listing) => listing,
-                    Err(Unlisted::Building { .. }) => return Ok(()),
-                    Err(Unlisted::Storage(error)) => {
-                        return Err(Failure::early(Cause::Storage(error.to_string())));
-                    }
-                };
-            for entry in listed.iter() {
-                range.start = successor(entry);
-                if entries::key_of(index, entry).is_some_and(|key| !visit(entry, key)) {
-                    return Ok(());
+/// Visits this node's entries of the ledger's index after the given one, until `visit` returns false.
+pub(super) async fn each_entry(
+    consensus: &Consensus,
+    filter: &Filter,
+    after: Option<&[u8]>,
+    mut visit: impl FnMut(&[u8], Key) -> bool,
+) -> Result<(), Failure> {
+    let map = consensus.maps.current();
+    let Some(keyspace) = map.keyspace(LEDGER).map(|ledger| ledger.id) else { return Ok(()) };
+    let Some((id, index)) = map.modes.index(keyspace, UNFINISHED) else { return Ok(()) };
+    let mut range = Bounds::of(index, filter)?.entries(None);
+    if let Some(after) = after {
+        range.start = successor(after);
+    }
+    let partitions = map.partitions;
+    loop {
+        let request =
+            ListEntries { keyspace, id, range: range.clone(), reverse: false, most: SWEEP_RECORDS as u16 };
+        let committer = &consensus.acceptor.committer;
+        let (listed, more) =
+            match committer.read_in_background(move |_, storage| request.read(storage, partitions)).await {
+                Ok(listing) => listing,
+                Err(Unlisted::Building { .. }) => return Ok(()),
+                Err(Unlisted::Storage(error)) => {
+                    return Err(Failure::early(Cause::Storage(error.to_string())));
                 }
-            }
-            if !more {
+            };
+        for entry in listed.iter() {
+            range.start = successor(entry);
+            if entries::key_of(index, entry).is_some_and(|key| !visit(entry, key)) {
                 return Ok(());
             }
+        }
+        if !more {
+            return Ok(());
         }
     }
 }
 
+/// This node's copy of a record of the ledger.
+pub(super) fn own_value(
+    storage: &dyn Storage,
+    map: &Arc<ClusterMap>,
+    key: &Key,
+) -> Result<Option<Bytes>, LoadError> {
+    let Some(route) = Route::find(map.clone(), LEDGER, key.partition_key()) else { return Ok(None) };
+    let found = stored::load(storage, &schema::record_key(route.partition, route.keyspace.id, key))?;
+    Ok(found.and_then(|found| found.record.cas().ok()?.register.value().cloned()))
+}
+
 /// Whether this node's record of the ledger is absent or needs no more work. Its entry in the index can outlive it if it was damaged.
 fn is_finished(storage: &dyn Storage, map: &Arc<ClusterMap>, key: &Key) -> bool {
-    let Some(route) = Route::find(map.clone(), LEDGER, key.partition_key()) else { return true };
-    let Ok(found) = stored::load(storage, &schema::record_key(route.partition, route.keyspace.id, key))
-    else {
-        return false;
-    };
-    let value = found.and_then(|found| found.record.cas().ok()?.register.value().cloned());
+    let Ok(value) = own_value(storage, map, key) else { return false };
     value.is_none_or(|value| Entry::decode(&value).is_some_and(|entry| !entry.needs_finishing()))
 }

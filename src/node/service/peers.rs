@@ -273,6 +273,9 @@ impl Peers {
             Asked::Workers(request, reply) => reply.finish(self.workers.answer(&request)),
             Asked::Acceptor(request, reply) => self.ask_acceptor(from, request, reply),
             Asked::Annexes(request, reply) => self.ask_annexes(&request, reply),
+            Asked::Runner(request, reply) => {
+                reply.send(self.coordinator.consensus.attempts.lock().is_retired(&request.0))
+            }
             Asked::Propose(request, reply) => self.propose(from, *request, reply),
             Asked::Fence(request, reply) => self.fence(request, reply),
             Asked::ListJournal(request, reply) => self.list_journal(request, reply),

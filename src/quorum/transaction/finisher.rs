@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::bans::Ban;
 use super::ledger::{Call, CallResult, Participant, Recorded, State};
 use crate::machine::Machine;
 use crate::types::ids::{NodeId, Nodes};
@@ -38,12 +39,12 @@ impl MetHold {
     fn free(&self, run_by: RunBy, found: Option<Recorded>) -> Effect {
         let Holder { token, attempt, .. } = self.holder;
         match found {
-            Some(Recorded { entry, .. }) if entry.decides(attempt) || entry.bans.contains(&attempt) => {
+            Some(Recorded { entry, .. }) if entry.decides(attempt) || entry.has_banned(attempt) => {
                 let committed = entry.unreleased(token).filter(|_| entry.attempt == attempt);
                 self.release(committed.map_or(Release::dropping(self.holder), |(_, release)| release))
             }
             _ if !self.is_overdue(run_by.node, run_by.began) => Effect::End(Ending::Uncommitted),
-            Some(found) => Effect::Call(found.ban(attempt)),
+            Some(found) => Effect::Call(found.ban(Ban::of(attempt, run_by))),
             None => Effect::Call(Call::first_ban(attempt, run_by)),
         }
     }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::bans::Ban;
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::key::Key;
 use crate::types::limits::REQUEST_MEMORY;
@@ -58,7 +59,7 @@ pub struct Entry {
     pub commit_stamp: Option<Stamp>,
     /// The attempts that must never be decided.
     #[serde(skip)]
-    pub bans: Vec<AttemptId>,
+    pub bans: Vec<Ban>,
 }
 
 /// The term under which the ledger's index lists a record that stays only for its bans.
@@ -73,7 +74,7 @@ struct Envelope<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     commit_stamp: Option<Stamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    bans: Vec<AttemptId>,
+    bans: Vec<Ban>,
 }
 
 /// An entry as the ledger has it.
@@ -120,15 +121,25 @@ impl Entry {
         self.attempt == attempt && matches!(self.state, State::Committed(_) | State::Refused(_))
     }
 
+    pub fn has_banned(&self, attempt: AttemptId) -> bool {
+        self.bans.iter().any(|ban| ban.attempt == attempt)
+    }
+
     /// The keys that may still need the record, with their release (rule 6).
     pub fn unreleased(&self, token: Token) -> Option<(Vec<Participant>, Release)> {
         let is_needed = matches!(self.state, State::Committed(_)) && !self.is_finished();
         is_needed.then(|| (self.keys.clone(), self.release(token)))
     }
 
-    /// The record without its decision, which frees the token for another request.
-    pub fn voided(self) -> Entry {
-        Entry { state: State::Aborted, keys: Vec::new(), commit_stamp: None, ..self }
+    /// The record as the request with this fingerprint must see it. The decision of another request no longer counts if all its
+    /// keyspaces were dropped. So a program can send its writes again after a restore.
+    pub fn seen_by(self, fingerprint: [u8; 16], has_dropped: impl Fn(KeyspaceId) -> bool) -> Entry {
+        let is_of_other = self.commit_stamp.is_some() && self.fingerprint != fingerprint;
+        if is_of_other && !self.is_finished() && self.keys.iter().all(|held| has_dropped(held.keyspace)) {
+            Entry { state: State::Aborted, keys: Vec::new(), commit_stamp: None, ..self }
+        } else {
+            self
+        }
     }
 
     /// When the record becomes a candidate for the purge. It counts until it is purged, at least ten minutes later (rule 6).
@@ -168,7 +179,8 @@ impl Entry {
 
 impl Call {
     /// Bans an attempt whose token has no record.
-    pub fn first_ban(attempt: AttemptId, RunBy { node, began, timeout, .. }: RunBy) -> Call {
+    pub fn first_ban(attempt: AttemptId, run_by: RunBy) -> Call {
+        let RunBy { node, began, timeout, .. } = run_by;
         let entry = Entry {
             attempt,
             state: State::Aborted,
@@ -179,9 +191,23 @@ impl Call {
             began,
             timeout,
             commit_stamp: None,
-            bans: vec![attempt],
+            bans: vec![Ban::of(attempt, run_by)],
         };
         Call::Swap(Swap { replaces: None, entry })
+    }
+
+    pub fn opens(&self) -> bool {
+        matches!(self, Call::Swap(swap) if swap.entry.state == State::Open)
+    }
+
+    /// Whether a runner tries this call again after a failure, because keys stay held until it succeeds. After a decision that has
+    /// surely not arrived, the runner can drop its holds instead (rule 12), unless it has opened its record.
+    pub fn is_retried(&self, is_in_doubt: bool) -> bool {
+        match self {
+            Call::Read => false,
+            Call::Swap(swap) => !self.opens() && (is_in_doubt || swap.entry.commit_stamp.is_none()),
+            Call::Release(..) => true,
+        }
     }
 }
 
@@ -197,16 +223,17 @@ impl Recorded {
         Call::Swap(Swap { replaces: Some(self.stamp), entry: Entry { keys: Vec::new(), ..self.entry } })
     }
 
-    pub fn ban(mut self, attempt: AttemptId) -> Call {
-        assert!(!self.entry.decides(attempt), "a decision never changes");
-        self.entry.bans.push(attempt);
+    pub fn ban(mut self, ban: Ban) -> Call {
+        assert!(!self.entry.decides(ban.attempt), "a decision never changes");
+        self.entry.bans.push(ban);
         Call::Swap(Swap { replaces: Some(self.stamp), entry: self.entry })
     }
 
-    /// Only for the runner of this attempt (rule 13).
-    pub fn lift(mut self, attempt: AttemptId) -> Call {
-        self.entry.bans.retain(|banned| *banned != attempt);
-        Call::Swap(Swap { replaces: Some(self.stamp), entry: self.entry })
+    /// Removes the bans of attempts that are retired (rule 13). `None` if the record has none of them.
+    pub fn lift(mut self, retired: &[Ban]) -> Option<Swap> {
+        let before = self.entry.bans.len();
+        self.entry.bans.retain(|ban| !retired.contains(ban));
+        (self.entry.bans.len() < before).then_some(Swap { replaces: Some(self.stamp), entry: self.entry })
     }
 }
 

@@ -114,5 +114,7 @@ pub enum Effect {
     },
     /// Get the changes for the values that were read, and send them as holds. [`Event::Asked`] follows, for all keys.
     Amend(Holder),
+    /// No decision of this attempt can take effect from now on, so it needs no ban (rule 13).
+    Retire(Holder),
     Answer(Answer),
 }

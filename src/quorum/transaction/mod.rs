@@ -27,8 +27,9 @@
 //! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
 //!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
 //! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.
-//! 13. **No purge and no swap removes a ban.** Only its runner does, when none of its decisions can still arrive. Otherwise a commit that was
-//!     delayed for long finds no ban. So a crash leaves some small records for ever.
+//! 13. **A ban is removed only after the runner's process has said that the attempt is *retired*:** it will send no decision, and each
+//!     one that it has sent was answered at its first sending. Otherwise a commit that was delayed for long finds no ban. The ledger's replicas
+//!     keep asking. So a ban stays for ever only if that process has ended first, or if a decision of the attempt got no answer.
 //! 14. **A runner may *amend* its holds: it takes them to read the values, and then replaces their changes.** An amendment replaces only
 //!     the hold of its own attempt, and the commit waits for all of them. So a Redis script does not starve beside other writers.
 //! 15. **Each hold tells its key's stamp, and the *commit stamp* is above them all.** The decision stores it, and all written keys and the
@@ -40,14 +41,18 @@
 //! holds name no runner. The commit replaces exactly the open record, and others *abort* that record instead of a ban. Success is told
 //! after all releases, and a third write *finishes* the record, which may then be purged. Both kinds of attempts can meet in one record.
 //!
-//! [`runner`], [`opening_runner`] and [`finisher`] are the machines, and [`ledger`] has the record. `src/version/cas/draft.rs` takes and
-//! releases a hold. `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive the machines.
+//! [`runner`], [`opening_runner`] and [`finisher`] are the machines, [`ledger`] has the record, and [`bans`] has rule 13.
+//! `src/version/cas/draft.rs` takes and releases a hold. `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive
+//! the machines, and `src/node/maintenance/bans.rs` removes bans.
 //!
 //! Caveats:
 //! - A transaction that began before a feed was switched on answers before its releases. The feed gets its writes, but perhaps after a later mark.
 //! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
+//! - No message has an age limit that holds without a clock, so nothing but its ban stops a commit that got no answer. A broken link
+//!   leaves at most one such ban for each commit that was under way.
 //! - Rule 8 does not notice a key that is created, deleted and purged between the two reads. A purge takes hours by default, and a request a minute at most.
 
+pub mod bans;
 pub mod finisher;
 pub mod ledger;
 pub mod messages;

@@ -8,11 +8,11 @@
 
 use std::ops::Range;
 
+use super::bans::Ban;
 use super::ledger::{Call, CallResult, Entry, Outcomes, Participant, Recorded, State, Swap};
 use super::messages::{Answer, Effect, Event, HoldState, Plan};
 use crate::machine::Machine;
 use crate::types::error::Applied;
-use crate::types::limits::HOLD_LOOK;
 use crate::types::time::Mono;
 use crate::version::cas::holder::{Holder, Release, RunBy};
 use crate::version::cas::receipts::Outcome;
@@ -34,8 +34,6 @@ enum Phase {
         is_own: bool,
     },
     Dropping,
-    /// It removes the ban of this attempt, if there is one.
-    Lifting,
     /// The result of the last call does not matter. If that fails, a background job does the rest.
     Leaving,
 }
@@ -43,12 +41,10 @@ enum Phase {
 /// What the runner knows about its present attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Progress {
-    began: Mono,
     holds: Vec<HoldState>,
     has_amended: bool,
     /// Whether a decision of this attempt may still arrive.
     is_in_doubt: bool,
-    has_seen_ban: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -68,10 +64,13 @@ impl Runner {
         Runner { plan, entry, progress: Progress::default(), phase: Phase::Starting, is_answered: false }
     }
 
+    fn run_by(&self) -> RunBy {
+        let Entry { runner, began, timeout, .. } = self.entry;
+        RunBy { node: runner, process: self.plan.process, began, timeout }
+    }
+
     fn holder(&self) -> Holder {
-        let Entry { attempt, runner, began, timeout, .. } = self.entry;
-        let run_by = RunBy { node: runner, process: self.plan.process, began, timeout };
-        Holder { token: self.plan.token, attempt, run_by: Some(run_by) }
+        Holder { token: self.plan.token, attempt: self.entry.attempt, run_by: Some(self.run_by()) }
     }
 
     fn call(&mut self, phase: Phase, call: Call, effects: &mut Vec<Effect>) {
@@ -94,7 +93,7 @@ impl Runner {
             return self.answer(Answer::Failed(Applied::No), effects);
         }
         let holds = vec![HoldState::Wanted; self.entry.keys.len()];
-        self.progress = Progress { began: now, holds, ..Progress::default() };
+        self.progress = Progress { holds, ..Progress::default() };
         self.ask(0..if is_in_order { 1 } else { self.entry.keys.len() }, effects);
     }
 
@@ -171,12 +170,11 @@ impl Runner {
         if entry.decides(self.entry.attempt) {
             return self.release_own(found.entry, effects);
         }
-        let is_banned = entry.bans.contains(&self.entry.attempt);
-        self.progress.has_seen_ban |= is_banned;
+        let is_banned = entry.has_banned(self.entry.attempt);
         match self.must_yield_to(entry) {
             // Rule 12.
             true if self.commit_may_arrive() && !is_banned => {
-                self.call(Phase::Deciding, found.ban(self.entry.attempt), effects)
+                self.call(Phase::Deciding, found.ban(Ban::of(self.entry.attempt, self.run_by())), effects)
             }
             true => self.tell_earlier(found.entry, effects),
             false if is_banned => self.drop_holds(effects),
@@ -190,6 +188,7 @@ impl Runner {
     }
 
     fn release_own(&mut self, decided: Entry, effects: &mut Vec<Effect>) {
+        self.retire(effects);
         let call = Call::Release(self.own_keys(), decided.release(self.plan.token));
         match decided.state {
             State::Committed(outcomes) if self.plan.awaits_releases => {
@@ -248,13 +247,15 @@ impl Runner {
     }
 
     fn drop_holds(&mut self, effects: &mut Vec<Effect>) {
+        self.retire(effects);
         self.call(Phase::Dropping, Call::Release(self.own_keys(), Release::dropping(self.holder())), effects);
     }
 
-    /// Rule 13. Others ban only an attempt whose holds they have seen for a while, so a quick one does not look.
-    fn may_have_ban_to_lift(&self, now: Mono) -> bool {
-        let Progress { began, is_in_doubt, has_seen_ban, .. } = self.progress;
-        !is_in_doubt && (has_seen_ban || (now >= began + HOLD_LOOK && !self.own_keys().is_empty()))
+    /// Rule 13. The present attempt must have sent its last decision.
+    fn retire(&self, effects: &mut Vec<Effect>) {
+        if !self.progress.is_in_doubt {
+            effects.push(Effect::Retire(self.holder()));
+        }
     }
 }
 
@@ -308,15 +309,7 @@ impl Machine for Runner {
                 let answer = released.map_or(Answer::Failed(Applied::Maybe), |_| Answer::Committed(outcomes));
                 if is_own { self.answer(answer, effects) } else { self.conclude(answer, effects) }
             }
-            (Phase::Dropping, Event::Called(_)) if self.may_have_ban_to_lift(now) => {
-                self.call(Phase::Lifting, Call::Read, effects);
-            }
-            (Phase::Lifting, Event::Called(Some(CallResult::Found(Some(found)))))
-                if found.entry.bans.contains(&self.entry.attempt) =>
-            {
-                self.call(Phase::Lifting, found.lift(self.entry.attempt), effects);
-            }
-            (Phase::Dropping | Phase::Lifting, Event::Called(_)) => self.begin(now, true, effects),
+            (Phase::Dropping, Event::Called(_)) => self.begin(now, true, effects),
             (Phase::Leaving, Event::Called(_)) => {}
             (phase, event) => unreachable!("{event:?} answers nothing that {phase:?} has asked"),
         }

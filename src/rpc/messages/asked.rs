@@ -1,6 +1,6 @@
 //! Decodes the requests of other nodes.
 
-use super::cas::{AskAcceptor, AskAnnexes, Fence, Motion, Propose};
+use super::cas::{AskAcceptor, AskAnnexes, AskRunner, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::feed::{self, AskNotes, BackupMarks, FetchListed, ListJournal, SiteMarks};
 use super::forward::{self, Forward};
@@ -54,6 +54,7 @@ pub enum Asked {
     Ping(Reply<Ping>),
     Acceptor(AskAcceptor, Reply<AskAcceptor>),
     Annexes(AskAnnexes, Reply<AskAnnexes>),
+    Runner(AskRunner, Reply<AskRunner>),
     Propose(Box<Propose>, Reply<Propose>),
     Fence(Fence, Reply<Fence>),
     ListJournal(ListJournal, Reply<ListJournal>),
@@ -175,6 +176,7 @@ impl Asked {
             operation::Kind::AskAnnexes(body) => {
                 accept(key().and_then(|key| AskAnnexes::read(keyspace, key, &body)), slot, Asked::Annexes)
             }
+            operation::Kind::AskRunner(body) => accept(AskRunner::read(&body), slot, Asked::Runner),
             operation::Kind::Propose(body) => {
                 let propose = key().and_then(|key| Propose::read(keyspace, key, &body));
                 accept(propose, slot, |propose, reply| Asked::Propose(Box::new(propose), reply))

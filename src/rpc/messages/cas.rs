@@ -14,6 +14,7 @@ use super::forward;
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, forwarded, operation};
 use crate::quorum::cas::messages::{Decision, Response, Terms};
+use crate::quorum::transaction::bans::Ban;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
@@ -142,6 +143,35 @@ impl PeerRequest for AskAnnexes {
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<Self::Answer> {
+        read_answer(answer)
+    }
+}
+
+/// Asks the node that has run a banned attempt whether it is retired. It needs level 14, like the ban itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AskRunner(pub Ban);
+
+impl AskRunner {
+    pub(super) fn read(body: &[u8]) -> Result<AskRunner, PeerRefusal> {
+        decode(body).map(AskRunner)
+    }
+}
+
+impl PeerRequest for AskRunner {
+    type Answer = bool;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        on_keyspace(KeyspaceId(0), operation::Kind::AskRunner(encode(&self.0)))
+    }
+
+    fn write_answer((): (), is_retired: bool) -> answer::Kind {
+        answer::Kind::Cas(encode(&is_retired))
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<bool> {
         read_answer(answer)
     }
 }

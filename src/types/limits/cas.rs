@@ -42,6 +42,8 @@ pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
 pub const HOLD_LOOK: Duration = Duration::from_millis(25);
 /// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
+/// A node remembers so many of its attempts that run or have a decision in doubt, with 16 bytes each. The bans of older ones stay.
+pub const UNRETIRED_ATTEMPTS: usize = 1 << 16;
 
 /// How long a backup delays one transaction at most. The rest of 0.3 s is left for a timer that rings late.
 pub const BACKUP_DELAY_MAX: Duration = Duration::from_millis(250);

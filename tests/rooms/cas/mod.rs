@@ -2,6 +2,7 @@
 
 mod annexes;
 mod draft;
+mod ledger;
 mod programs;
 mod promises;
 mod receipts;

@@ -3,6 +3,7 @@
 //! `found open attempt=1 stamp=5` is a record of the ledger, perhaps with `finished` or `other-request`. The runner's attempts count from 1.
 //! With `at=9` it has a commit stamp, and `bans=1,2` are its bans. `held:7` is a hold that tells the stamp 7.
 
+use quoral::quorum::transaction::bans::Ban;
 use quoral::quorum::transaction::finisher::{self, Finisher, Goal, MetHold};
 use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State, Swap};
 use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
@@ -16,6 +17,8 @@ use quoral::version::cas::receipts::Outcome;
 use super::*;
 
 const TOKEN: Token = Token([0; 16]);
+const RUN_BY: RunBy =
+    RunBy { node: NodeId(1), process: Nonce(1), began: WallMs(0), timeout: Duration::from_secs(5) };
 const KEYS: [&str; 2] = ["a", "b"];
 
 fn number(words: &[&str], name: &str) -> u64 {
@@ -44,7 +47,9 @@ fn entry(words: &[&str]) -> Entry {
         timeout: Duration::from_secs(5),
         commit_stamp: options(words).contains_key("at").then(|| Stamp(number(words, "at"))),
         bans: options(words).get("bans").map_or(Vec::new(), |bans| {
-            bans.split(',').map(|attempt| AttemptId(attempt.parse().expect("a number"))).collect()
+            bans.split(',')
+                .map(|attempt| Ban::of(AttemptId(attempt.parse().expect("a number")), RUN_BY))
+                .collect()
         }),
     }
 }
@@ -74,7 +79,7 @@ fn show_call(call: &Call) -> String {
             };
             let condition = replaces.map_or("absent".into(), |stamp| format!("stamp={}", stamp.0));
             let at = entry.commit_stamp.map_or(String::new(), |stamp| format!(" at={}", stamp.0));
-            let bans = String::from_iter(entry.bans.iter().map(|ban| format!(" ban={}", ban.0)));
+            let bans = String::from_iter(entry.bans.iter().map(|ban| format!(" ban={}", ban.attempt.0)));
             format!("{verb} attempt={}{at}{bans} if {condition}", entry.attempt.0)
         }
         Call::Release(keys, release) => {
@@ -130,6 +135,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
             format!("ask {} attempt={} waits={waits}", KEYS[positions.clone()].join(","), holder.attempt.0)
         }
         Effect::Amend(holder) => format!("amend attempt={}", holder.attempt.0),
+        Effect::Retire(holder) => format!("retire attempt={}", holder.attempt.0),
         Effect::Answer(Answer::Committed(_)) => "answer committed".into(),
         Effect::Answer(Answer::Refused(_)) => "answer refused".into(),
         Effect::Answer(other) => format!("answer {other:?}"),
@@ -159,8 +165,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
 pub fn finisher(plan: &[&str]) -> Box<dyn Scripted> {
     let age = number(plan, "age");
     let away = options(plan).get("away").map(|away| node(away)).into_iter().collect();
-    let run_by =
-        RunBy { node: node("n1"), process: Nonce(1), began: WallMs(0), timeout: Duration::from_secs(5) };
+    let run_by = RunBy { node: node("n1"), ..RUN_BY };
     let goal = match number(plan, "attempt") {
         0 => Goal::All(Duration::from_millis(age)),
         attempt => Goal::Key(MetHold {

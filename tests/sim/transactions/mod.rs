@@ -2,6 +2,7 @@
 //!
 //! [`run`] plays drawn scenarios, and [`scripts`] has short ones with one subject each. The environment variables are those of the swarm.
 
+mod bans;
 pub mod client;
 mod ledger;
 mod rounds;

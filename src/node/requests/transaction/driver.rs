@@ -33,6 +33,11 @@ use crate::version::cas::holder::{AttemptId, Holder, Token};
 use crate::version::cas::receipts::Outcome;
 use crate::version::cas::version::Register;
 
+/// The last of so many parts of a request's time is kept for the commit and the releases. A hold or an amendment that came later
+/// would be committed after the deadline, and the client would hear "may have been applied" instead of a definite failure.
+/// So a Redis script that runs under holds must end before that part too.
+const PARTS_OF_TIME: u32 = 10;
+
 type AnyRunner = Box<dyn Machine<Event = Event, Effect = Effect> + Send>;
 
 /// An action that was checked against the cluster map.
@@ -144,8 +149,8 @@ pub async fn run(
         .await;
     let began = clock.mono();
     let left = Duration::from_micros(deadline.micros_since(began));
-    // The rest of the time is for the commit and the releases.
-    let for_holds = left - left / 10;
+    let for_commit = left / PARTS_OF_TIME;
+    let for_holds = left - for_commit;
     let entry = Entry {
         attempt: AttemptId::first(consensus.maps.env.random()),
         state: State::Open,
@@ -176,7 +181,7 @@ pub async fn run(
         parts,
         order,
         deadline: began + for_holds,
-        last_look: deadline.minus(left / 20),
+        last_look: deadline.minus(for_commit / 2),
         fingerprint: plan.entry.fingerprint,
         amending,
         failure: None,
@@ -208,13 +213,14 @@ impl Driver {
             for effect in std::mem::take(&mut effects) {
                 match effect {
                     Effect::Call(call) => {
-                        let (result, is_in_doubt) = self.call(&call, reply.is_none()).await;
+                        let (result, is_in_doubt) = self.call(&call).await;
                         if is_in_doubt {
                             machine.checked_step(self.now(), Event::Doubt, &mut effects);
                         }
                         next = Some(Event::Called(result));
                     }
                     Effect::Ask { positions, holder, waits } => {
+                        self.consensus.attempts.lock().begin(holder);
                         let client = reply.as_mut().expect("no key is asked after the answer");
                         // Admission no longer counts a request whose client has gone, so it must not go on waiting.
                         let states = tokio::select! {
@@ -225,6 +231,7 @@ impl Driver {
                         next = Some(Event::Asked(states));
                     }
                     Effect::Amend(holder) => next = Some(Event::Asked(Box::pin(self.amend(holder)).await)),
+                    Effect::Retire(holder) => self.consensus.attempts.lock().retire(holder),
                     Effect::Answer(answer) => {
                         // This fails if the client has gone away.
                         let _ = reply.take().expect("a runner answers once").send(self.result(answer));
@@ -238,12 +245,11 @@ impl Driver {
 
     /// Keys stay held until a decision in doubt and the releases succeed, so these are tried again, also beyond the client's deadline.
     /// Also returns whether the call may still take effect.
-    async fn call(&mut self, call: &Call, is_answered: bool) -> (Option<CallResult>, bool) {
-        let opens = matches!(call, Call::Swap(swap) if swap.entry.state == State::Open);
+    async fn call(&mut self, call: &Call) -> (Option<CallResult>, bool) {
         let deadline = match call {
-            _ if opens => self.deadline,
-            Call::Read if !is_answered => self.last_look,
-            _ => self.deadline.max(self.now() + TIMEOUT_DEFAULT),
+            _ if call.opens() => self.deadline,
+            Call::Read => self.last_look,
+            Call::Swap(_) | Call::Release(..) => self.deadline.max(self.now() + TIMEOUT_DEFAULT),
         };
         let mut is_in_doubt = false;
         let mut pause = RETRY_DELAY / 2;
@@ -252,35 +258,22 @@ impl Driver {
             let result = self.consensus.call(self.token, call, &mut is_this_in_doubt, deadline).await;
             is_in_doubt |= is_this_in_doubt;
             match result {
-                Ok(CallResult::Found(found)) => {
-                    return (Some(CallResult::Found(self.unless_dropped(found))), is_in_doubt);
+                Ok(CallResult::Found(Some(Recorded { entry, stamp }))) => {
+                    let has_dropped = |keyspace| self.consensus.maps.current().has_dropped(keyspace);
+                    let entry = entry.seen_by(self.fingerprint, has_dropped);
+                    return (Some(CallResult::Found(Some(Recorded { entry, stamp }))), is_in_doubt);
                 }
                 Ok(result) => return (Some(result), is_in_doubt),
                 // What has made the runner give up is the better reason.
                 Err(failure) if *call == Call::Read => _ = self.failure.get_or_insert(failure),
                 Err(failure) => self.failure = Some(failure),
             }
-            let is_needed = match call {
-                Call::Read => false,
-                Call::Swap(swap) => !opens && (is_in_doubt || swap.entry.commit_stamp.is_none()),
-                Call::Release(..) => true,
-            };
-            if !is_needed || self.now() + pause >= deadline {
+            if !call.is_retried(is_in_doubt) || self.now() + pause >= deadline {
                 return (None, is_in_doubt);
             }
             sleep(pause).await;
             pause *= 2;
         }
-    }
-
-    /// A decision about keyspaces that were all dropped no longer counts. So a program can send its writes again after a restore.
-    fn unless_dropped(&self, found: Option<Recorded>) -> Option<Recorded> {
-        let Recorded { entry, stamp } = found?;
-        let is_dropped = |held: &Participant| self.consensus.maps.current().has_dropped(held.keyspace);
-        let is_void = entry.fingerprint != self.fingerprint
-            && entry.commit_stamp.is_some()
-            && entry.keys.iter().all(is_dropped);
-        Some(Recorded { entry: if is_void && !entry.is_finished() { entry.voided() } else { entry }, stamp })
     }
 
     async fn ask(&mut self, positions: Range<usize>, holder: Holder, waits: bool) -> Vec<HoldState> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quoral::machine::Machine as _;
+use quoral::quorum::transaction::bans::{Ban, OwnAttempts};
 use quoral::quorum::transaction::finisher::{self, Ending, Finisher, Goal, MetHold};
 use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State};
 use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
@@ -46,6 +47,7 @@ pub struct Actor {
     pub node: NodeId,
     setup: Setup,
     runner: Option<AnyRunner>,
+    attempts: OwnAttempts,
     finisher: Option<(Finisher, Holder)>,
     /// The call to which the requests belong.
     call: Option<Call>,
@@ -88,8 +90,22 @@ impl Actor {
         let role = setup.roles[number];
         let node = NodeId(number as u64);
         let (runner, finisher, call, requests, sent, forsaken, seen, answer, told) = Default::default();
-        let mut actor =
-            Actor { role, node, setup, runner, finisher, call, requests, sent, forsaken, seen, answer, told };
+        let attempts = OwnAttempts::new(Nonce(0));
+        let mut actor = Actor {
+            role,
+            node,
+            setup,
+            runner,
+            attempts,
+            finisher,
+            call,
+            requests,
+            sent,
+            forsaken,
+            seen,
+            answer,
+            told,
+        };
         match role {
             Role::Transact | Role::Rival | Role::Script => {
                 actor.runner = Some(match actor.opens() {
@@ -120,6 +136,13 @@ impl Actor {
 
     pub fn opens(&self) -> bool {
         (self.node.0 as usize) < self.setup.opening
+    }
+
+    /// What its node says about a ban of one of its attempts.
+    pub fn is_retired(&self, ban: &Ban) -> bool {
+        self.attempts.is_retired(ban)
+            || self.breaks(Rule::LiftAsksRunner)
+            || (self.breaks(Rule::DoubtKeepsBan) && self.requests.is_empty())
     }
 
     fn breaks(&self, rule: Rule) -> bool {
@@ -215,19 +238,19 @@ impl Actor {
 
     fn step_runner(&mut self, event: Event) {
         let mut effects = Vec::new();
-        // The first attempt is slow enough to look for its ban.
-        let now = Mono(if event == Event::Start { 0 } else { 100_000 });
         match self.runner.as_mut().expect("a runner") {
-            AnyRunner::Usual(runner) => runner.checked_step(now, event, &mut effects),
-            AnyRunner::Opening(runner) => runner.checked_step(now, event, &mut effects),
+            AnyRunner::Usual(runner) => runner.checked_step(Mono(0), event, &mut effects),
+            AnyRunner::Opening(runner) => runner.checked_step(Mono(0), event, &mut effects),
         }
         for effect in effects {
             match effect {
                 Effect::Answer(answer) => self.answer = Some(answer),
                 Effect::Call(call) => self.call(self.token(), call),
                 Effect::Ask { positions, holder, waits } => {
+                    self.attempts.begin(holder);
                     positions.for_each(|key| self.hold(key, holder, waits))
                 }
+                Effect::Retire(holder) => self.attempts.retire(holder),
                 Effect::Amend(holder) => self.amend(holder),
             }
         }

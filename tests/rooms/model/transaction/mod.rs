@@ -2,7 +2,7 @@
 //!
 //! Runners, finishers, drafts, receipts and the ledger's records are the real ones. A command takes effect in one step, because
 //! the model in `cas` shows that Paxos gives each key one order. A command can fail and still take effect at any later time, or be sent to a
-//! second coordinator. An actor may pause for ever, which is a crash.
+//! second coordinator. An actor may pause for ever, which is a crash. A ban may be removed at any time after its attempt has retired.
 
 mod actor;
 mod world;
@@ -58,6 +58,8 @@ pub enum Rule {
     SecondSendingEndsAttempt,
     DoubtNeedsBan,
     BansStay,
+    LiftAsksRunner,
+    DoubtKeepsBan,
     AmendsOwnHold,
     CommitAwaitsAmendments,
     HoldsTellStamps,
@@ -91,6 +93,7 @@ pub enum Flaw {
     TornRead,
     Deadlock,
     HoldLeft,
+    BanLeft,
     LowStamp,
 }
 
@@ -187,6 +190,8 @@ fn each_rule_of_transactions_is_needed() {
         (Rule::ReadIsRepeated, setup(&[Transact, Get, Purge], 0), Flaw::StaleRead),
         (Rule::DoubtNeedsBan, setup(&[Transact], 1), Flaw::WrongAnswer),
         (Rule::BansStay, setup(&[Transact, Write, Purge], 0), Flaw::Lost),
+        (Rule::LiftAsksRunner, setup(&[Transact, Write], 0), Flaw::Lost),
+        (Rule::DoubtKeepsBan, setup(&[Transact, Write], 1), Flaw::Lost),
         (Rule::CommitAwaitsAmendments, setup(&[Script], 0), Flaw::Lost),
         (Rule::HoldsTellStamps, setup(&[Transact], 0), Flaw::LowStamp),
     ] {

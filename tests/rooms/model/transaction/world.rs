@@ -1,13 +1,15 @@
 //! The records, the steps that can come next, and what must hold after each.
 
-use quoral::quorum::transaction::ledger::{Entry, State};
+use quoral::quorum::transaction::bans::Ban;
+use quoral::quorum::transaction::ledger::{Entry, Recorded, State};
 use quoral::quorum::transaction::messages::Answer;
 use quoral::types::error::Applied;
-use quoral::types::ids::{MapVersion, NodeId, Nonce};
+use quoral::types::ids::{MapVersion, NodeId, Nonce, RequestId};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Command, CommandResult, Mutation, number_in};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::AttemptId;
+use quoral::version::cas::receipts::Attempt;
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Hold, Register};
 use quoral::version::hlc::Stamp;
 
@@ -137,6 +139,33 @@ impl Cluster {
         next
     }
 
+    /// The record, if it has bans.
+    fn banning(&self, record: usize) -> Option<Recorded> {
+        let register = self.register(record);
+        // Most records have none, and decoding them would slow the search down.
+        let value = register.value().filter(|value| value.ends_with(b"]}"))?;
+        Some(Recorded { entry: Entry::decode(value)?, stamp: register.stamp })
+    }
+
+    fn is_retired(&self, ban: &Ban) -> bool {
+        self.actors[ban.node.0 as usize].is_retired(ban)
+    }
+
+    /// The states after the job has removed one ban. That is one step, because a runner never takes back its answer, and a late
+    /// swap does nothing if the record has changed.
+    fn lifts(&self, record: usize) -> Vec<Cluster> {
+        let Some(found) = self.banning(record) else { return Vec::new() };
+        let lift = |ban: &Ban| {
+            let id = RequestId(1 << 32 | u128::from(found.stamp.0));
+            let swap = found.clone().lift(&[*ban]).expect("the record has this ban");
+            let write = swap.write(Attempt { id, id_time: Some(WallMs(1)), is_first: true });
+            let mut next = self.clone();
+            next.run(&Request { record, command: Command::Write(write), result: None });
+            next
+        };
+        found.entry.bans.iter().filter(|ban| self.is_retired(ban)).map(lift).collect()
+    }
+
     fn delay(&mut self, request: &Request) {
         self.faults += 1;
         self.late.push(request.clone());
@@ -195,7 +224,7 @@ impl Cluster {
         }
     }
 
-    /// Without a fault, all actors end, and leave no hold.
+    /// Without a fault, all actors end, and leave no hold, and no ban that must stay.
     fn flaw_at_the_end(&self) -> Option<Flaw> {
         let open = || {
             self.actors
@@ -208,8 +237,13 @@ impl Cluster {
             None
         } else if open().next().is_some() {
             Some(Flaw::Deadlock)
+        } else if (0..2).any(|key| self.register(key).hold.is_some()) {
+            Some(Flaw::HoldLeft)
         } else {
-            (0..2).any(|key| self.register(key).hold.is_some()).then_some(Flaw::HoldLeft)
+            let mut bans = (LEDGER..LEDGER + 2)
+                .filter_map(|record| self.banning(record))
+                .flat_map(|found| found.entry.bans);
+            bans.any(|ban| !self.is_retired(&ban)).then_some(Flaw::BanLeft)
         }
     }
 }
@@ -247,6 +281,7 @@ impl World for Cluster {
             next.run(&request);
             all.push(next);
         }
+        all.extend((LEDGER..LEDGER + 2).flat_map(|record| self.lifts(record)));
         all
     }
 
