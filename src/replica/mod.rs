@@ -10,7 +10,7 @@
 //!   [`stamp_warm_up`] fills it after a start.
 //! - [`open_offers`] keeps the consents to stamps whose versions are not stored yet. [`sealed`] is the form in which
 //!   an offer brings its version.
-//! - [`held_keys`] lists the holds of transactions for which this node has voted.
+//! - [`hold_list`] lists the holds of transactions for which this node has voted, and decides when it tries to end them.
 //! - [`copied`] remembers which copies have arrived lately, for coordinators of older releases.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
@@ -50,7 +50,7 @@ pub mod dead_walk;
 pub mod duplicates;
 pub mod fetch;
 pub mod heal;
-pub mod held_keys;
+pub mod hold_list;
 pub mod index;
 pub mod journal;
 pub mod last_purge;

@@ -15,7 +15,7 @@
 //!   log of their changes (see `antientropy::change_log`).
 //! - `g`, a pointer to a dead record: a time by which it is dead, in milliseconds (8), its storage key.
 //!   The value is empty (see `tombstone::dead_index`).
-//! - `k`, a pointer to a held record (see `replica::held_keys`): the attempt that holds it (8), its storage key. The value is empty.
+//! - `k`, a pointer to a held record (see `replica::hold_list`): the attempt that holds it (8), its storage key. The value is empty.
 //! - `q`, the bytes of a damaged record (see `replica::quarantine`): the storage key of the record.
 //! - `j`, an entry of a journal (see `replica::journal`): the map version that switched the feed on (8), position (8).
 //! - `i`, an entry of an index (see `replica::index`): the map version that created the index (8), term and key. The value is

@@ -1,12 +1,8 @@
-//! Ends the holds that their runners have left, from this replica's list of them (`src/replica/held_keys.rs`).
+//! Ends the holds that their runners have left, from this replica's list of them (`src/replica/hold_list.rs`).
 //!
-//! If a runner dies, hangs or restarts, all its holds end at once, and the writes that wait for them go on. Any other hold is ended after
-//! the timeout of its attempt. Ages count from when this node first saw a hold, so no wrong clock delays the work.
-//!
-//! A runner that only this node can't reach still takes new holds, through the other replicas. So only the holds from before its
-//! disappearance end at once. Otherwise each slow attempt of that runner would be banned.
+//! That list decides when a hold is tried. If its runner has died, hangs or has restarted, the try ends the hold, and the writes that
+//! wait for it go on. Any other undecided hold stays until the timeout of its attempt.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +13,7 @@ use crate::node::admission::Admission;
 use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
 use crate::quorum::transaction::finisher::{Ending, Goal};
-use crate::replica::held_keys::{HeldKeys, Listed, Pointer};
+use crate::replica::hold_list::{HoldList, Listed, Pointer, Presence, SilentRunners};
 use crate::replica::stored;
 use crate::ring::route::Route;
 use crate::storage::Batch;
@@ -26,17 +22,13 @@ use crate::telemetry::workers::Work;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
 use crate::types::key::Key;
-use crate::types::limits::{HOLD_LOOK, HOLD_PATIENCE, TIMEOUT_DEFAULT};
+use crate::types::limits::{HOLD_LOOK, TIMEOUT_DEFAULT};
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
-use crate::version::cas::holder::{AttemptId, Holder, Release, RunBy, Token};
+use crate::version::cas::holder::Release;
 
-/// The first home replica that answers ends a hold. After this much more time the others do too, because the first may not list it.
-const OTHERS_AFTER: Duration = Duration::from_secs(1);
 /// The most holds that are ended at a time.
 const AT_ONCE: usize = 256;
-/// The pause between the tries for a hold grows with its age, up to this.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The job, with what it uses of the node.
 pub struct LeftHolds {
@@ -44,29 +36,26 @@ pub struct LeftHolds {
     pub admission: Arc<Admission>,
 }
 
-/// Since when each runner that this node can't reach has been missed.
-type Missed = BTreeMap<NodeId, Mono>;
-
 impl LeftHolds {
     /// Runs for as long as the node does.
     pub async fn run(self) {
         let acceptor = &self.consensus.acceptor;
         let voter = &acceptor.voter;
-        match acceptor.committer.read_in_background(|_, storage| HeldKeys::stored(storage)).await {
+        match acceptor.committer.read_in_background(|_, storage| HoldList::stored(storage)).await {
             Ok(pointers) => {
                 pointers.into_iter().for_each(|pointer| voter.held.lock().add(self.now(), pointer, None))
             }
             Err(error) => tracing::warn!(%error, "the list of held keys can't be read"),
         }
         let mut pace = LogPace::default();
-        let mut missed = Missed::new();
+        let mut silent = SilentRunners::default();
         // A key without a majority must not hold up the others, so no round waits for all its tries.
         let mut running = FuturesUnordered::new();
         let mut next_look = tokio::time::Instant::now() + HOLD_LOOK;
         loop {
             if running.is_empty() && voter.held.lock().0.is_empty() {
                 voter.has_holds.notified().await;
-                missed.retain(|node, _| !self.consensus.answers(*node));
+                silent.refresh(|node| self.presence_of(node));
                 next_look = tokio::time::Instant::now() + HOLD_LOOK;
             }
             tokio::select! {
@@ -79,7 +68,7 @@ impl LeftHolds {
                 },
                 () = tokio::time::sleep_until(next_look) => {
                     next_look = tokio::time::Instant::now() + HOLD_LOOK;
-                    let due = self.take_due(&mut missed, AT_ONCE - running.len());
+                    let due = self.take_due(&mut silent, AT_ONCE - running.len());
                     if !due.is_empty() {
                         acceptor.metrics.workers.running(Work::Transactions, 0, (running.len() + due.len()) as u64);
                     }
@@ -93,40 +82,32 @@ impl LeftHolds {
         self.consensus.acceptor.clock.mono()
     }
 
-    /// The holds whose turn has come. None of them is taken again before its try has ended.
-    fn take_due(&self, missed: &mut Missed, most: usize) -> Vec<(Pointer, Listed)> {
+    fn presence_of(&self, node: NodeId) -> Presence {
+        if self.consensus.answers(node) {
+            Presence::Answers(self.consensus.links.process_of(node))
+        } else {
+            Presence::Silent
+        }
+    }
+
+    /// Begins the tries of the holds whose turn has come. Votes need the list too, so it is not locked during the decision.
+    fn take_due(&self, silent: &mut SilentRunners, most: usize) -> Vec<(Pointer, Listed)> {
         if self.admission.check_serving().is_err() {
             return Vec::new();
         }
         let now = self.now();
         let held = &self.consensus.acceptor.voter.held;
-        let is_ripe = |listed: &Listed| listed.next_try.max(listed.since + HOLD_LOOK) <= now;
-        let ripe: Vec<_> = held
-            .lock()
-            .0
-            .iter()
-            .filter(|(_, listed)| is_ripe(listed))
-            .map(|(pointer, listed)| (pointer.clone(), *listed))
-            .collect();
-        missed.retain(|node, _| !self.consensus.answers(*node));
+        let ready = held.lock().ready(now);
+        let presence_of = |node| self.presence_of(node);
+        silent.refresh(presence_of);
         let is_due = |(pointer, listed): &(Pointer, Listed)| {
-            let is_left = |RunBy { node, process, .. }| match self.consensus.answers(node) {
-                true => self.consensus.links.process_of(node) != Some(process),
-                false => listed.since < *missed.entry(node).or_insert(now),
-            };
-            let due = listed.since
-                + if listed.run_by.is_some_and(is_left) { Duration::ZERO } else { HOLD_PATIENCE };
-            due + OTHERS_AFTER <= now || (due <= now && self.is_first_for(pointer))
+            silent.is_due(now, listed, presence_of, || self.is_first_for(pointer))
         };
-        let due: Vec<_> = ripe.into_iter().filter(is_due).take(most).collect();
-        due.iter().for_each(|(pointer, _)| self.put_off(pointer, Mono(u64::MAX)));
-        due
-    }
-
-    fn put_off(&self, pointer: &Pointer, until: Mono) {
-        if let Some(listed) = self.consensus.acceptor.voter.held.lock().0.get_mut(pointer) {
-            listed.next_try = until;
+        let due: Vec<_> = ready.into_iter().filter(is_due).take(most).collect();
+        for (pointer, _) in &due {
+            held.lock().begin_try(pointer);
         }
+        due
     }
 
     /// `None` if the keyspace was dropped.
@@ -144,11 +125,11 @@ impl LeftHolds {
     }
 
     async fn try_once(&self, pointer: Pointer, listed: Listed) -> Result<(), Failure> {
-        let age = Duration::from_micros(self.now().micros_since(listed.since));
+        let age = listed.age(self.now());
         let acceptor = &self.consensus.acceptor;
         let ended = async {
             if self.end(&pointer, age).await? == Ending::Done {
-                // A replica deletes the pointer when it votes for the release. This covers one that missed that vote.
+                // A replica deletes the pointer when it votes for the release. This replica may have missed that vote.
                 let mut batch = Batch::new();
                 batch.delete(pointer.key());
                 if acceptor.voter.held.lock().0.contains_key(&pointer) {
@@ -159,21 +140,21 @@ impl LeftHolds {
             Ok(())
         };
         let result = ended.await;
-        self.put_off(&pointer, self.now() + PAUSE_MAX.min(age / 4));
+        acceptor.voter.held.lock().end_try(self.now(), &pointer, age);
         result
     }
 
     async fn end(&self, pointer: &Pointer, age: Duration) -> Result<Ending, Failure> {
         let Some((route, StoredKey { key, .. })) = self.place_of(pointer) else { return Ok(Ending::Done) };
         let deadline = self.now() + TIMEOUT_DEFAULT;
-        // A ban stays for ever, so none is made for a hold that has ended without this replica.
+        // The key is read first, because the hold may have ended without this replica. A needless ban would stay for ever.
         let found =
             self.consensus.dispatch(&route, &key, &Command::Read, &mut false, deadline).await?.result.found;
         let holder = found.holder().filter(|holder| holder.attempt == pointer.attempt());
         let Some((holder, run_by)) = holder.and_then(|holder| Some((holder, holder.run_by?))) else {
             return self.outvote(pointer, &route, &key, deadline).await;
         };
-        // Nobody may be waiting for the key, so a runner that is there gets all its time.
+        // Perhaps no write waits for the key, so a runner that still answers gets its whole timeout.
         let mut met = self.consensus.met(
             &route,
             &key,
@@ -184,7 +165,8 @@ impl LeftHolds {
         self.consensus.finish(holder.token, Goal::Key(met), deadline).await
     }
 
-    /// For a hold that a majority does not have. If this replica still does, a repair would spread it, and nobody would list it.
+    /// Handles a listed hold that a read of a majority has not found. If this replica still has it, a newer version must replace it before
+    /// the pointer goes. Otherwise a repair could copy the hold to the others, and no replica would list it.
     async fn outvote(
         &self,
         pointer: &Pointer,
@@ -199,9 +181,9 @@ impl LeftHolds {
         if own.is_none_or(|holder| holder.attempt != pointer.attempt()) {
             return Ok(Ending::Done);
         }
-        // Any release makes a newer version. This one names nobody, because the hold must not be dropped without a ban.
-        let nobody = Command::Release(Release::dropping(Holder::named(Token([0; 16]), AttemptId(0))));
-        self.consensus.dispatch(route, key, &nobody, &mut false, deadline).await?;
+        // The real holder is not named. This round may find its hold, which must not be dropped without a ban.
+        let release = Command::Release(Release::of_nobody());
+        self.consensus.dispatch(route, key, &release, &mut false, deadline).await?;
         Ok(Ending::Uncommitted)
     }
 }

@@ -14,7 +14,7 @@ use crate::mailbox::Mailbox;
 use crate::quorum::cas::messages::Response;
 use crate::quorum::consent::{self, FirmConsents};
 use crate::replica::apply::ApplyOutcome;
-use crate::replica::held_keys::HeldKeys;
+use crate::replica::hold_list::HoldList;
 use crate::replica::index::BuildStep;
 use crate::replica::mint::{Mint, Minted};
 use crate::replica::partition_copies::{Condition, PartitionCopies};
@@ -226,7 +226,7 @@ impl VoteTo {
 /// What a node has in memory as a replica of `cas` keys, and what its votes change.
 pub struct Voter {
     pub promises: Arc<Mutex<Promises>>,
-    pub held: Mutex<HeldKeys>,
+    pub held: Mutex<HoldList>,
     /// Wakes the job that ends overdue holds.
     pub has_holds: Notify,
 }

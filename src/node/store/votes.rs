@@ -13,7 +13,7 @@ use super::reserve::Share;
 use super::writer::{Writer, load_cause};
 use crate::quorum::cas::messages::Response;
 use crate::replica::fetch::fetch_for_get;
-use crate::replica::held_keys::Pointer;
+use crate::replica::hold_list::Pointer;
 use crate::replica::mint::put_number;
 use crate::replica::partition_copies::Condition;
 use crate::replica::promises::Promises;

@@ -114,6 +114,12 @@ impl Release {
     pub fn dropping(holder: Holder) -> Release {
         Release { holder: Holder::named(holder.token, holder.attempt), fate: Fate::Dropped }
     }
+
+    /// Ends no hold, and only makes a newer version of the key, as each release does. An attempt is a random number of 63 bits,
+    /// so in practice none is the 0 that it names.
+    pub fn of_nobody() -> Release {
+        Release::dropping(Holder::named(Token([0; 16]), AttemptId(0)))
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod cas;
 mod consent;
 mod feed;
 mod founding;
+mod holds;
 mod lease;
 mod owners;
 mod purge;
@@ -147,7 +148,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 38] = [
+const MACHINES: [(&str, Begin); 40] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -180,6 +181,8 @@ const MACHINES: [(&str, Begin); 38] = [
     ("runner", transaction::runner),
     ("opening-runner", transaction::opening_runner),
     ("finisher", transaction::finisher),
+    ("holds", holds::list),
+    ("reader", holds::reader),
     ("census", whole::census),
     ("notes", whole::notes),
     ("feed", feed::feed),
