@@ -1,5 +1,6 @@
 //! Short scenarios about one key with three replicas. Each says what must happen, and the checker judges all its answers too.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::canary::Canary;
@@ -202,6 +203,65 @@ fn a_key_whose_condition_keeps_failing_keeps_its_coordinator_too() {
         }
         assert_eq!(stage.rounds(b), (1, 0), "it has coordinated only while the key was quiet");
     });
+}
+
+#[test]
+fn a_quiet_key_with_a_pinned_receipt_keeps_its_coordinator() {
+    apart!();
+    play(|stage, [a, b, _]| {
+        let client = stage.client.clone();
+        stage.spawn([async move { drop(client.attempt(client.begin(request(ADD)), a, Id::Chosen).await) }]);
+        stage.all_succeed_within(1_000);
+        stage.cluster.run_for(1_500);
+        stage.write(b, request(ADD));
+        assert_eq!(
+            stage.rounds(b),
+            (0, 0),
+            "the receipt grows old only while one process makes the versions"
+        );
+    });
+}
+
+#[test]
+fn five_replicas_have_no_quick_votes() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 5, 5));
+    for key in ["a", "b", "c"] {
+        stage.write(0, Request::new(key, ADD));
+    }
+    let (prepares, versions) =
+        (0..5).map(|node| stage.rounds(node)).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    assert!(prepares >= 3 && versions == 3, "{prepares} prepares, {versions} versions");
+}
+
+/// The other replicas build on the quick votes before their coordinator hears of them. So it must find its write among later ones.
+#[test]
+fn a_wrong_clock_of_a_quiet_keys_coordinator_neither_loses_nor_doubles_a_write() {
+    apart!();
+    const HOUR_MS: u64 = 3_600_000;
+    for offset in [HOUR_MS, HOUR_MS.wrapping_neg()] {
+        play(|stage, [a, b, c]| {
+            stage.ahead_ms = HOUR_MS;
+            stage.cluster.hosts[b].offset.store(offset, Ordering::Relaxed);
+            // This write brings the tickets.
+            stage.write(b, Request::new("other", Put(0)));
+            stage.cluster.run_for(200);
+            let (prepares, versions) = stage.rounds(b);
+            stage.act(Deed::Begin(NetFault::Slow(vec![(a, b), (b, c)], 100)));
+            let client = stage.client.clone();
+            // Without an id from the client, the wrong clock says for how long the receipt is kept.
+            stage.spawn([async move { drop(client.attempt(client.begin(request(ADD)), b, Id::None).await) }]);
+            while stage.record(a, KEY).is_none() {
+                stage.cluster.step();
+            }
+            assert_eq!(stage.rounds(b), (prepares, versions + 1), "it has asked for quick votes");
+            stage.keep_adding([a, c], 400);
+            stage.join();
+            assert!(stage.rounds(b).0 > prepares, "its own vote has come too late");
+            let adds = stage.client.history.borrow().of_key(KEY).count();
+            assert_eq!(stage.read(c), Some(adds as i64));
+        });
+    }
 }
 
 #[test]

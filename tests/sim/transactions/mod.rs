@@ -5,6 +5,7 @@
 mod bans;
 pub mod client;
 mod ledger;
+mod leftovers;
 mod rounds;
 pub mod run;
 mod script;

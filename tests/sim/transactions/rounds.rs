@@ -2,9 +2,13 @@
 //!
 //! A request runs alone, once with a slow network and once with slow syncs. Its time then shows how many of each follow one another.
 
+use std::time::Duration;
+
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
 use quoral::ring::release::ReleaseLevel;
+use quoral::types::limits::CLOCK_LEASE;
+use quoral::types::time::millis;
 
 use crate::cas::client::KEYSPACE;
 use crate::cas::stage::{Stage, setup};
@@ -149,4 +153,26 @@ fn a_plain_put_after_a_pause_waits_for_no_sync_of_the_clock() {
     let [took_ms, ..] = measure(Verb::PlainPut, ReleaseLevel::NEWEST, 0, SYNC_MS);
     // Some puts arrive during a sync that renews the bound.
     assert!(took_ms[took_ms.len() / 2] < 2 * SYNC_MS, "{took_ms:?} ms");
+}
+
+#[test]
+fn the_bound_of_the_clock_is_not_renewed_again_while_it_waits_for_its_sync() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    stage.cluster.run_for(1_000);
+    stage.cluster.hosts[0].storage.set_sync_takes(Duration::from_secs(1));
+    let metrics = stage.service(0).coordinator.metrics.clone();
+    let before = metrics.commit_jobs.get();
+    let jobs = || metrics.commit_jobs.get() - before;
+    stage.spawn([async {
+        let put = proto::PutRequest { key: "k".into(), value: "1".into(), ..Default::default() };
+        drop(KvClient::new(channel("n1")).put(put).await);
+    }]);
+    while jobs() == 0 {
+        stage.cluster.step();
+    }
+    stage.cluster.run_for(millis(CLOCK_LEASE) / 2);
+    assert_eq!(jobs(), 1, "the put has written a new bound");
+    stage.cluster.run_for(millis(CLOCK_LEASE) / 2);
+    assert_eq!(jobs(), 2, "that bound is renewed before it ends");
 }
