@@ -124,13 +124,15 @@ async fn values_expire() {
     let written = Instant::now();
     let request = proto::PutRequest { ttl_ms: 1_500, ..put("brief", "v") };
     kvs[0].put(request).await.expect("put");
+    // The time to live has begun at some moment between these two.
+    let acknowledged = Instant::now();
     kvs[0].put(put("lasting", "v")).await.expect("put");
     let answer = kvs[1].get(get("brief")).await.expect("get").into_inner();
     if written.elapsed() < Duration::from_millis(1_400) {
         assert_eq!(client::values(&answer), ["v"]);
         assert!(answer.siblings[0].expires_at_ms > 0, "{answer:?}");
     }
-    let left = Duration::from_millis(1_700).saturating_sub(written.elapsed());
+    let left = Duration::from_millis(1_700).saturating_sub(acknowledged.elapsed());
     tokio::time::sleep(left).await;
     for kv in &mut kvs {
         let answer = kv.get(get("brief")).await.expect("get").into_inner();
