@@ -110,3 +110,16 @@ pub fn binary_of(release: &str) -> Option<PathBuf> {
         }
     }
 }
+
+/// `./check` runs this beside other steps, so that the rolling upgrade finds the program.
+#[test]
+#[ignore = "long: ./check runs it"]
+fn the_last_release_is_built() {
+    let Some(binary) = binary_of(LAST_RELEASE) else { return };
+    let told = said(&Command::new(binary).arg("--version").output().expect("it starts"));
+    let version = told.split_whitespace().nth(1).expect("a version");
+    let mut git = Command::new("git");
+    git.args(["-C", env!("CARGO_MANIFEST_DIR"), "show", &format!("{LAST_RELEASE}:Cargo.toml")]);
+    let manifest = said(&git.output().expect("git starts"));
+    assert!(manifest.contains(&format!("\nversion = \"{version}\"\n")), "it is another release: {told}");
+}
