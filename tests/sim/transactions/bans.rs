@@ -65,6 +65,7 @@ fn the_ban_of_a_crashed_runner_stays_and_has_the_size_that_the_manual_gives() {
         });
         scanned.expect("memory can be read");
         println!("a ban is stored in rows of {sizes:?} bytes");
-        assert!(sizes.len() >= 2 && (350..550).contains(&sizes.iter().sum::<usize>()), "{sizes:?}");
+        // The id of a real node has more digits, which take about 30 bytes.
+        assert!(sizes.len() == 2 && (320..370).contains(&sizes.iter().sum::<usize>()), "{sizes:?}");
     });
 }
