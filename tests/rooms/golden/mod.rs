@@ -181,7 +181,7 @@ const MACHINES: [(&str, Begin); 40] = [
     ("runner", transaction::runner),
     ("opening-runner", transaction::opening_runner),
     ("finisher", transaction::finisher),
-    ("holds", holds::list),
+    ("held-keys", holds::list),
     ("reader", holds::reader),
     ("census", whole::census),
     ("notes", whole::notes),
