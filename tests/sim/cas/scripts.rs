@@ -234,20 +234,21 @@ fn five_replicas_have_no_quick_votes() {
     assert!(prepares >= 3 && versions == 3, "{prepares} prepares, {versions} versions");
 }
 
-/// The other replicas build on the quick votes before their coordinator hears of them. So it must find its write among later ones.
+/// A replica builds on its quick vote, of which the coordinator never hears. So the coordinator must find its write among later ones.
 #[test]
 fn a_wrong_clock_of_a_quiet_keys_coordinator_neither_loses_nor_doubles_a_write() {
     apart!();
     const HOUR_MS: u64 = 3_600_000;
     for offset in [HOUR_MS, HOUR_MS.wrapping_neg()] {
-        play(|stage, [a, b, c]| {
+        let adjust = |setup: &mut Setup| setup.sync_ms = 20;
+        play_with(adjust, |stage, [a, b, c]| {
             stage.ahead_ms = HOUR_MS;
             stage.cluster.hosts[b].offset.store(offset, Ordering::Relaxed);
             // This write brings the tickets.
             stage.write(b, Request::new("other", Put(0)));
             stage.cluster.run_for(200);
             let (prepares, versions) = stage.rounds(b);
-            stage.act(Deed::Begin(NetFault::Slow(vec![(a, b), (b, c)], 100)));
+            stage.act(Deed::Begin(NetFault::Slow(vec![(b, c)], 200)));
             let client = stage.client.clone();
             // Without an id from the client, the wrong clock says for how long the receipt is kept.
             stage.spawn([async move { drop(client.attempt(client.begin(request(ADD)), b, Id::None).await) }]);
@@ -255,9 +256,11 @@ fn a_wrong_clock_of_a_quiet_keys_coordinator_neither_loses_nor_doubles_a_write()
                 stage.cluster.step();
             }
             assert_eq!(stage.rounds(b), (prepares, versions + 1), "it has asked for quick votes");
-            stage.keep_adding([a, c], 400);
+            // The vote still waits for its sync, so its answer is lost.
+            stage.act(Deed::Begin(NetFault::Cut(vec![(a, b)])));
+            stage.keep_adding([a, a], 500);
             stage.join();
-            assert!(stage.rounds(b).0 > prepares, "its own vote has come too late");
+            assert!(stage.rounds(b).0 > prepares, "it has begun again");
             let adds = stage.client.history.borrow().of_key(KEY).count();
             assert_eq!(stage.read(c), Some(adds as i64));
         });

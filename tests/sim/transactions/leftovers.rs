@@ -71,8 +71,8 @@ fn a_hold_that_only_a_minority_has_is_outvoted_before_its_pointer_goes() {
         script.stage.cluster.run_for(2_000);
         assert_eq!(holds(&script.stage), [1, 0, 0]);
 
-        // Over this slow link, the witness is not among the majority that answers the coordinator first.
-        script.stage.cluster.sim.set_link_latency(WITNESS_NAME, "n3", Duration::from_millis(60));
+        // Over this slow link, the witness is not among the majority that answers first. A slower link would count as silent.
+        script.stage.cluster.sim.set_link_latency(WITNESS_NAME, "n3", Duration::from_millis(30));
         set_next_try(script, Mono(0));
         wait_until_no_pointer(&mut script.stage);
         assert_eq!(holds(&script.stage), [0, 0, 0]);
