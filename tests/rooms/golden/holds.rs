@@ -98,8 +98,8 @@ impl Scripted for Reader {
                     Some(InTheWay { must_end: true, .. }) => "wait for the end of the hold",
                 }
             }
-            ["passes", first, second] if is_snapshot(&pass(first), &pass(second)) => "tell",
-            ["passes", _, _] => "read again",
+            ["passes", first, second] if is_snapshot(&pass(first), &pass(second)) => "snapshot",
+            ["passes", _, _] => "no snapshot",
             _ => panic!("not an event of a read: {words:?}"),
         };
         vec![line.to_owned()]
