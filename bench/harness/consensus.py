@@ -28,6 +28,11 @@ PROXY = 5
 HELD_KEYS = 20
 FAULTS_OF_A_KIND = 7
 SIZES = (3, 6, 12)
+# Keys that are written at an interval. A key has the most receipts after 32 writes, and the rounds after those are measured.
+RENEWED_KEYS = 2_000
+RENEWAL_SECONDS = 5
+RENEWALS_BEFORE = 32
+RENEWALS_MEASURED = 4
 
 Load = Callable[[Cluster, int], Figures]
 
@@ -188,8 +193,28 @@ def measure_sizes(run: Run) -> None:
                 print(f"=> {title} on {nodes} nodes: CPU {load(cluster, run.seconds or 2)['server_cpu_us']:.0f} µs")
 
 
+def renew_keys(cluster: Cluster, rounds: int) -> None:
+    ports = [int(cluster.address(node, 3).split(":")[1]) for node in cluster.first]
+    for _ in range(rounds):
+        end = time.monotonic() + RENEWAL_SECONDS
+        commands = (resp.encode(b"SET", b"key:%012d" % at, random.randbytes(100)) for at in range(RENEWED_KEYS))
+        resp.write(ports, CONNECTIONS, commands, 16, waits=False)
+        time.sleep(max(end - time.monotonic(), 0))
+
+
+def measure_receipts(run: Run) -> None:
+    for binary in run.each_binary():
+        with run.cluster(binary, 3) as cluster:
+            start(cluster)
+            renew_keys(cluster, RENEWALS_BEFORE)
+            before = cluster.usage()
+            renew_keys(cluster, RENEWALS_MEASURED)
+            written = cluster.usage().since(before).written_bytes / RENEWED_KEYS / RENEWALS_MEASURED
+            print(f"=> a SET of a key that is written every {RENEWAL_SECONDS} s: {written:.0f} bytes to three disks")
+
+
 def measure(run: Run) -> None:
     if not shutil.which("wrk"):
         sys.exit("bench: there is no program 'wrk'")
-    for part in (measure_costs, measure_latency, measure_faults, measure_sizes):
+    for part in (measure_costs, measure_latency, measure_faults, measure_sizes, measure_receipts):
         part(run)
