@@ -25,6 +25,8 @@ use crate::version::entries::Filter;
 const REST_MIN: Duration = Duration::from_secs(2);
 /// Some records stay for ever, and each pass reads them. So each of them adds this to the rest.
 const REST_FOR_RECORD: Duration = Duration::from_millis(20);
+/// A ban that could go stays for ever if its runner restarts during a rest, so the rest has a limit.
+const REST_MAX: Duration = Duration::from_secs(60);
 /// How many records are worked on at a time.
 const AT_ONCE: usize = 64;
 
@@ -40,7 +42,7 @@ impl LeftBans {
         let mut maps = self.consensus.maps.watch();
         let mut staying = 0;
         while maps.wait_for(|map| map.keyspace(LEDGER).is_some()).await.is_ok() {
-            tokio::time::sleep(REST_MIN + REST_FOR_RECORD * staying).await;
+            tokio::time::sleep(REST_MAX.min(REST_MIN + REST_FOR_RECORD * staying)).await;
             // The job in `transactions.rs` reads the same index, and reports if that fails.
             if self.admission.check_serving().is_ok()
                 && let Ok(count) = self.pass().await
@@ -81,7 +83,7 @@ impl LeftBans {
                 let token = Token(key.partition_key()[..].try_into().ok()?);
                 Some((token, Entry::decode(&own_value(storage, &map, key).ok()??)?.bans))
             };
-            Vec::from_iter(keys.iter().filter_map(bans_of))
+            Vec::from_iter(keys.iter().filter_map(bans_of).filter(|(_, bans)| !bans.is_empty()))
         });
         read.await
     }
@@ -110,7 +112,9 @@ impl LeftBans {
     async fn remove(&self, token: Token, retired: &[Ban]) -> Result<(), Failure> {
         let deadline = self.consensus.acceptor.clock.mono() + TIMEOUT_DEFAULT;
         let found = self.consensus.call(token, &Call::Read, &mut false, deadline).await?;
+        // An attempt from below level 14 can commit only while the record that it has opened is unchanged.
         if let CallResult::Found(Some(found)) = found
+            && !found.entry.needs_finishing()
             && let Some(swap) = found.lift(retired)
         {
             self.consensus.call(token, &Call::Swap(swap), &mut false, deadline).await?;

@@ -147,7 +147,7 @@ impl LeftHolds {
     async fn end(&self, pointer: &Pointer, age: Duration) -> Result<Ending, Failure> {
         let Some((route, StoredKey { key, .. })) = self.place_of(pointer) else { return Ok(Ending::Done) };
         let deadline = self.now() + TIMEOUT_DEFAULT;
-        // The key is read first, because the hold may have ended without this replica. A needless ban would stay for ever.
+        // The key is read first, because the hold may have ended without this replica. A needless ban might stay for ever.
         let found =
             self.consensus.dispatch(&route, &key, &Command::Read, &mut false, deadline).await?.result.found;
         let holder = found.holder().filter(|holder| holder.attempt == pointer.attempt());

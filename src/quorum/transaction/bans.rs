@@ -32,7 +32,8 @@ impl Ban {
 pub struct OwnAttempts {
     process: Nonce,
     unretired: BTreeSet<(WallMs, AttemptId)>,
-    /// The greatest of those that had no room. It is compared only with times from this process, so a wrong clock does no harm.
+    /// The newest attempt that was evicted from `unretired`. All bans up to it stay. It is compared only with times from this process,
+    /// so a wrong clock does no harm.
     forgotten: Option<(WallMs, AttemptId)>,
 }
 

@@ -6,7 +6,7 @@ use quoral::ring::release::ReleaseLevel;
 use quoral::storage::Storage as _;
 
 use super::client::{KEYSPACE, send};
-use super::script::{Moment, RUNNER, SURVIVORS, Script, WITNESS, play_at, put_both};
+use super::script::{KEYS, Moment, RUNNER, SURVIVORS, Script, WITNESS, play_at, put_both};
 use super::stored::{entries, registers};
 use crate::cas::stage::Stage;
 
@@ -38,9 +38,44 @@ fn the_ban_of_a_runner_that_was_cut_off_is_removed() {
         script.stage.cluster.rejoin(RUNNER);
         script.stage.join();
         wait_for_bans(script, 0);
+        // The first transaction of the script has left one record.
+        let has_more =
+            |stage: &Stage| stage.members().into_iter().find(|node| entries(stage, *node).len() > 1);
+        script
+            .stage
+            .wait_out(|stage| has_more(stage).map(|node| format!("node {node} keeps the record")))
+            .unwrap();
         assert_eq!(script.snapshot(), [0; 2]);
         script.ask(put_both(1));
         assert_eq!(script.snapshot(), [1; 2]);
+    });
+}
+
+#[test]
+fn the_ban_of_a_living_runner_stays_if_its_commit_got_no_answer() {
+    apart!();
+    play_at(ReleaseLevel::NEWEST, |script| {
+        let sent = send(script.stage.client.with_timeout(1_000), RUNNER, put_both(1));
+        script.stage.spawn([async { assert!(sent.await.is_err_and(|failure| failure.may_apply)) }]);
+        while script.holds() < KEYS.len() {
+            script.stage.cluster.step();
+        }
+        // The next thing that the runner sends is its commit.
+        let metrics = script.stage.service(RUNNER).coordinator.metrics.clone();
+        let sendings = || metrics.forwarded.get() + metrics.cas_versions.get();
+        let before = sendings();
+        while sendings() == before {
+            script.stage.cluster.step();
+        }
+        script.stage.cluster.cut_off(RUNNER);
+        script.stage.cluster.run_for(12_000);
+        script.stage.cluster.rejoin(RUNNER);
+        script.stage.join();
+        script.stage.wait_out(Stage::unconnected).unwrap();
+        // The replicas ask the runner several times.
+        script.stage.cluster.run_for(7_000);
+        wait_for_bans(script, 1);
+        assert_eq!(script.snapshot(), [0; 2]);
     });
 }
 

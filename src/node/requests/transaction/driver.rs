@@ -33,9 +33,9 @@ use crate::version::cas::holder::{AttemptId, Holder, Token};
 use crate::version::cas::receipts::Outcome;
 use crate::version::cas::version::Register;
 
-/// The last of so many parts of a request's time is kept for the commit and the releases. A hold or an amendment that came later
-/// would be committed after the deadline, and the client would hear "may have been applied" instead of a definite failure.
-/// So a Redis script that runs under holds must end before that part too.
+/// The last tenth of a request's time is kept for the commit and the releases. A hold or an amendment that came later would be
+/// committed after the deadline, and the client would hear "may have been applied" instead of a definite failure.
+/// So a Redis script that runs under holds must end before that tenth too.
 const PARTS_OF_TIME: u32 = 10;
 
 type AnyRunner = Box<dyn Machine<Event = Event, Effect = Effect> + Send>;
