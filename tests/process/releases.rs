@@ -93,7 +93,10 @@ fn build(release: &str) -> Result<PathBuf, Box<dyn Error>> {
         .env("CARGO_INCREMENTAL", "0")
         // The source lies below this repository, and cargo would join the flags of both.
         .env("RUSTFLAGS", "--cfg tokio_unstable"))?;
-    run(Command::new("cp").arg(target.join("debug/quoral")).arg(&binary))?;
+    // Later runs trust the binary, so a copy that was interrupted must not have its name.
+    let unfinished = binary.with_extension("unfinished");
+    run(Command::new("cp").arg(target.join("debug/quoral")).arg(&unfinished))?;
+    fs::rename(unfinished, &binary)?;
     Ok(binary)
 }
 
