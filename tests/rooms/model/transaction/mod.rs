@@ -2,7 +2,7 @@
 //!
 //! Runners, finishers, drafts, receipts and the ledger's records are the real ones. A command takes effect in one step, because
 //! the model in `cas` shows that Paxos gives each key one order. A command can fail and still take effect at any later time, or be sent to a
-//! second coordinator. An actor may pause for ever, which is a crash. A ban may be removed at any time after its attempt has retired.
+//! second coordinator. An actor may pause for ever, which is a crash.
 
 mod actor;
 mod world;
@@ -78,6 +78,8 @@ pub struct Setup {
     opening: usize,
     has_feed: bool,
     is_id_final: bool,
+    /// Otherwise a ban is removed as soon as that is allowed, which is the worst case for a late commit, and takes fewer states.
+    lifts_at_any_time: bool,
     broken: Option<Rule>,
 }
 
@@ -98,7 +100,16 @@ pub enum Flaw {
 }
 
 const fn setup(roles: &'static [Role], faults: u8) -> Setup {
-    Setup { roles, faults, check: None, opening: 0, has_feed: false, is_id_final: true, broken: None }
+    Setup {
+        roles,
+        faults,
+        check: None,
+        opening: 0,
+        has_feed: false,
+        is_id_final: true,
+        lifts_at_any_time: false,
+        broken: None,
+    }
 }
 
 const CHECKED: Setup = Setup { check: Some(Check::Absent), ..setup(&[Transact, Write], 1) };
@@ -148,6 +159,13 @@ fn the_purge_takes_nothing_that_is_still_needed() {
     assert_sound(setup(&[Transact, Transact, Purge], effort(0, 1)), TO_THE_END, 100);
     if effort(false, true) {
         assert_sound(setup(&[Transact, Transact, Write, Purge], 0), TO_THE_END, 100);
+    }
+}
+
+#[test]
+fn a_ban_may_be_removed_at_any_time_after_its_attempt_has_retired() {
+    for setup in [setup(&[Transact, Write], effort(0, 1)), setup(&[Transact, Write, Purge], 0)] {
+        assert_sound(Setup { lifts_at_any_time: true, ..setup }, TO_THE_END, 100);
     }
 }
 

@@ -252,7 +252,10 @@ impl World for Cluster {
     type Flaw = Flaw;
 
     fn next(&self) -> Vec<Cluster> {
-        let mut all = Vec::new();
+        let mut all = Vec::from_iter((LEDGER..LEDGER + 2).flat_map(|record| self.lifts(record)));
+        if !self.setup.lifts_at_any_time && !all.is_empty() {
+            return all;
+        }
         // A purge that finds nothing to remove is the same as one that has not begun.
         let is_due = self.register(LEDGER).expires_at.is_some() || self.setup.broken == Some(Rule::BansStay);
         for (number, actor) in
@@ -281,7 +284,6 @@ impl World for Cluster {
             next.run(&request);
             all.push(next);
         }
-        all.extend((LEDGER..LEDGER + 2).flat_map(|record| self.lifts(record)));
         all
     }
 
