@@ -28,7 +28,7 @@ PROXY = 5
 HELD_KEYS = 20
 FAULTS_OF_A_KIND = 7
 SIZES = (3, 6, 12)
-# Keys that are written at an interval. A key has the most receipts after 32 writes, and the rounds after those are measured.
+# These keys are written at an interval. A key has the most receipts after 32 writes, so the later rounds count.
 RENEWED_KEYS = 2_000
 RENEWAL_SECONDS = 5
 RENEWALS_BEFORE = 32
