@@ -147,7 +147,7 @@ impl PeerRequest for AskAnnexes {
     }
 }
 
-/// Asks the node that has run a banned attempt whether it is retired. It needs level 14, like the ban itself.
+/// Asks the node that has run a banned transaction whether its commit can no longer arrive, so that the ban may be removed. It needs level 14.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskRunner(pub Ban);
 

@@ -17,7 +17,7 @@ use crate::types::ids::RequestId;
 pub enum Topic {
     /// The outcome of the write with this id and fingerprint.
     Outcome { id: u128, fingerprint: [u8; 4] },
-    /// The long reply, or the touched value, whose digest is in this outcome.
+    /// The full answer to the write with this outcome: its long reply, or the value that a get-and-touch has found.
     Details(Outcome),
 }
 
@@ -40,7 +40,7 @@ impl Topic {
 /// Nodes send this type to each other from level 14 on.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Annex {
-    /// Each is listed under its own outcome.
+    /// The results with a long reply or a touched value. A lookup finds each by its field `outcome`.
     pub details: Vec<CommandResult>,
     /// The receipts that the version has dropped. A busy key has one for each write, so they are passed on as they are.
     pub outcomes: Vec<Receipt>,
