@@ -8,9 +8,11 @@ use serde_json::{Map, Value, json};
 
 use super::client::Cluster;
 use super::global::Global;
+use super::number_keys;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use crate::cli::columns;
 use crate::proto;
+use crate::text::number_keys::NamedKey;
 use crate::types::key::Key;
 
 /// Show which nodes store a key, and which version each one holds now.
@@ -20,9 +22,10 @@ use crate::types::key::Key;
   quoral explain user:7 --sort 2026-01-01 --keyspace carts -o json")]
 pub struct ExplainArgs {
     /// Partition key.
+    #[arg(allow_negative_numbers = true)]
     key: OsString,
     /// Sort key.
-    #[arg(long, value_name = "SORT")]
+    #[arg(long, value_name = "SORT", allow_negative_numbers = true)]
     sort: Option<OsString>,
 }
 
@@ -31,36 +34,40 @@ impl ExplainArgs {
     pub async fn run(self, global: &Global) -> CliResult {
         let key = self.key.into_vec();
         let key = Key::new(key, self.sort.map(OsStringExt::into_vec).unwrap_or_default())?;
-        show(global, &key, &ask(global, &key).await?)?;
+        let (key, answer) = ask(global, key).await?;
+        show(global, &key, &answer)?;
         Ok(Exit::Done)
     }
 }
 
 /// Asks one node where a key is stored. That node asks the replicas for their versions.
-pub async fn ask(global: &Global, key: &Key) -> Result<proto::ExplainResponse, CliError> {
+pub async fn ask(global: &Global, typed: Key) -> Result<(NamedKey, proto::ExplainResponse), CliError> {
+    let client = global.client()?;
+    let key = number_keys::ask_named(&client, global.keyspace(), typed).await?;
     let request = proto::ExplainRequest {
         keyspace: global.keyspace().to_owned(),
-        key: key.partition_key().clone(),
-        sort: key.sort_key().clone(),
+        key: key.stored.partition_key().clone(),
+        sort: key.stored.sort_key().clone(),
     };
-    let client = global.client()?;
     let ask = |mut cluster: Cluster| {
         let request = request.clone();
         async move { cluster.explain(request).await }
     };
-    client.call_cluster(Op::Read, ask).await
+    Ok((key, client.call_cluster(Op::Read, ask).await?))
 }
 
 /// Prints the answer of [`ask`].
-pub fn show(global: &Global, key: &Key, answer: &proto::ExplainResponse) -> Result<(), CliError> {
+pub fn show(global: &Global, key: &NamedKey, answer: &proto::ExplainResponse) -> Result<(), CliError> {
     match global.json() {
         true => output::print_json(&to_json(key, answer)),
-        false => output::print(to_text(key, answer)),
+        false => output::print(to_text(&key.typed, answer)),
     }
 }
 
-fn to_json(key: &Key, answer: &proto::ExplainResponse) -> Value {
+fn to_json(named: &NamedKey, answer: &proto::ExplainResponse) -> Value {
+    let key = &named.stored;
     let mut object = Map::new();
+    number_keys::insert_number(&mut object, named.sort_number);
     output::insert_bytes(&mut object, "key", key.partition_key());
     if !key.sort_key().is_empty() {
         output::insert_bytes(&mut object, "sort", key.sort_key());
@@ -143,7 +150,8 @@ mod tests {
             "replicas": [{"node": "00000000000000a1", "name": "n1", "zone": "z", "role": "home",
                 "state": "alive", "version": "1700000000123.0@00000000000000a1"}],
         });
-        assert_eq!(to_json(&key, &answer), expected);
+        let named = NamedKey { typed: key.clone(), stored: key.clone(), sort_number: None, remark: None };
+        assert_eq!(to_json(&named, &answer), expected);
         let text = "key \"k\", sort key \"base64:/w==\" in keyspace default: partition 7, position\n  07ff000000000000\n\
                     NODE  ZONE  ROLE  STATE  VERSION\nn1    z     home  alive  1700000000123.0@n1\n";
         assert_eq!(to_text(&key, &answer), text);

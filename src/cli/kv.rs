@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use super::client::{Client, Kv};
 use super::condition::{self, ConditionArgs};
 use super::global::{Global, parse_ttl};
+use super::number_keys;
 use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{
@@ -32,6 +33,7 @@ use super::request::{
 use super::rows::{self, RowsArgs};
 use crate::proto;
 use crate::text::escape::excerpt;
+use crate::text::number_keys::NamedKey;
 use crate::types::error::Invalid;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
@@ -42,10 +44,11 @@ use crate::types::policy::{Conflicts, Level};
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
     /// Partition key.
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", allow_negative_numbers = true)]
     pub key: OsString,
     /// Sort key.
     #[arg(long, value_name = "SORT", default_value = "", hide_default_value = true)]
+    #[arg(allow_negative_numbers = true)]
     pub sort: OsString,
     /// KEY and --sort are in base64.
     #[arg(long)]
@@ -370,8 +373,10 @@ impl GetArgs {
         if self.file.is_some() && global.json() {
             return Err(CliError::usage("get: --file writes the value alone; it can't be used with -o json"));
         }
-        let key = self.key.parse()?;
+        let typed = self.key.parse()?;
         let client = global.client()?;
+        let named = number_keys::ask_named(&client, global.keyspace(), typed).await?;
+        let key = &named.stored;
         let request = proto::GetRequest {
             keyspace: global.keyspace().to_owned(),
             key: key.partition_key().clone(),
@@ -384,18 +389,18 @@ impl GetArgs {
         let answer = match self.touch {
             None => get(&client, request).await?,
             Some(ttl) => {
-                let touch = client.keyspace(global.keyspace()).touch(client_key(&key)).ttl(ttl);
+                let touch = client.keyspace(global.keyspace()).touch(client_key(key)).ttl(ttl);
                 let siblings = Vec::from_iter(condition::current(&touch.and_get().await?));
                 proto::GetResponse { found: !siblings.is_empty(), siblings, ..Default::default() }
             }
         };
         let found = if answer.found { Exit::Done } else { Exit::NotFound };
         if global.json() {
-            output::print_json(&found_json(&key, &answer, self.touch.is_some()))?;
+            output::print_json(&found_json(&named, &answer, self.touch.is_some()))?;
         }
         match answer.siblings.as_slice() {
             [] => {
-                output::note(format!("quoral: {}: not found", show_key(&key)));
+                output::note(format!("quoral: {}: not found", show_key(&named.typed)));
                 return Ok(Exit::NotFound);
             }
             _ if global.json() => {}
@@ -408,7 +413,7 @@ impl GetArgs {
             [only] if !only.r#type.is_empty() => {
                 return Err(CliError::error(format!(
                     "{}: is a {} and not a string: read it with a Redis client, or get its encoding with -o json",
-                    show_key(&key),
+                    show_key(key),
                     excerpt(only.r#type.as_bytes())
                 )));
             }
@@ -417,7 +422,7 @@ impl GetArgs {
                 None => output::print_value(&only.value)?,
             },
             several => {
-                list_siblings(&key, several);
+                list_siblings(key, several);
                 return Ok(Exit::Conflict);
             }
         }
@@ -457,8 +462,9 @@ impl Acknowledged {
 }
 
 /// The answer to a touch has no context, and says nothing of the replicas.
-fn found_json(key: &Key, answer: &proto::GetResponse, is_touch: bool) -> Value {
-    let mut object = key_object(key.partition_key(), key.sort_key());
+fn found_json(key: &NamedKey, answer: &proto::GetResponse, is_touch: bool) -> Value {
+    let mut object = key_object(key.stored.partition_key(), key.stored.sort_key());
+    number_keys::insert_number(&mut object, key.sort_number);
     object.insert("found".into(), answer.found.into());
     object.insert("siblings".into(), siblings_json(&answer.siblings));
     if is_touch {

@@ -29,6 +29,7 @@ mod login;
 pub mod manual;
 mod mirrored;
 mod names;
+pub mod number_keys;
 mod outage;
 pub mod outfile;
 pub mod output;

@@ -92,13 +92,18 @@ pub fn conflicts(info: &proto::KeyspaceInfo) -> Result<Conflicts, CliError> {
     })
 }
 
-/// Finds a keyspace by its name. Returns an error if it does not exist. `right` is the one that the command needs there.
-pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto::KeyspaceInfo, CliError> {
-    let list = client
+/// Lists the keyspaces on which the caller has a right.
+pub async fn keyspaces(client: &Client) -> Result<proto::ListKeyspacesResponse, CliError> {
+    client
         .call_cluster(Op::Read, |mut cluster| async move {
             cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await
         })
-        .await?;
+        .await
+}
+
+/// Finds a keyspace by its name. Returns an error if it does not exist. `right` is the one that the command needs there.
+pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto::KeyspaceInfo, CliError> {
+    let list = keyspaces(client).await?;
     if let Some(info) = list.keyspaces.into_iter().find(|info| info.name == name) {
         return Ok(info);
     }

@@ -14,12 +14,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::global::{Global, whole};
+use super::number_keys::{self, KeyFormat};
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
-use super::request::{arg_bytes, client_level, key_object, siblings_json, value_text, wire_level};
+use super::request::{arg_bytes, client_level, siblings_json, value_text, wire_level};
 use super::rows;
 use crate::proto;
 use crate::text::escape::{escape, write_json};
+use crate::text::number_keys::NumberKeys;
 use crate::types::error::Invalid;
 use crate::types::key::check_partition_key;
 use crate::types::limits;
@@ -38,16 +40,16 @@ and carriage return are written as \\\\ \\t \\n \\r, other bytes that are not
 printable as \\xHH. JSON: one object on each line.")]
 pub struct ScanArgs {
     /// Partition key; without it, the whole keyspace is read.
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", allow_negative_numbers = true)]
     key: Option<OsString>,
     /// Only sort keys that begin with this.
     #[arg(long, value_name = "SORT", requires = "key")]
     prefix: Option<OsString>,
     /// First sort key.
-    #[arg(long, value_name = "SORT", requires = "key")]
+    #[arg(long, value_name = "SORT", requires = "key", allow_negative_numbers = true)]
     start: Option<OsString>,
     /// Sort key to stop before.
-    #[arg(long, value_name = "SORT", requires = "key")]
+    #[arg(long, value_name = "SORT", requires = "key", allow_negative_numbers = true)]
     end: Option<OsString>,
     /// Largest number of keys to read.
     #[arg(long, value_name = "COUNT", value_parser = whole::<u64>(1..=u64::MAX))]
@@ -111,7 +113,9 @@ impl ScanArgs {
 
     /// Runs the scan, and prints each page as it arrives.
     pub async fn run(self, global: &Global) -> CliResult {
-        let request = self.request(global)?;
+        let mut request = self.request(global)?;
+        let numbers = number_keys::ask(&global.client()?, global.keyspace()).await?;
+        use_stored_keys(&mut request, numbers);
         if self.count {
             let scan = global.client()?.routed()?.keyspace(global.keyspace()).scan_key(request.key);
             let mut scan = scan.prefix(request.prefix).start(request.start).end(request.end);
@@ -124,9 +128,10 @@ impl ScanArgs {
         let known = Known::ask(global).await?;
         let mut pages = Pages::new(global, &known, request, global.timeout())?;
         let mut out = BufWriter::new(io::stdout().lock());
+        let keys = KeyFormat::new(numbers);
         let end = loop {
             match pages.next().await {
-                Ok(Some(page)) => output::stdout_result(write_page(&mut out, &page, global.json()))?,
+                Ok(Some(page)) => output::stdout_result(write_page(&mut out, &page, &keys, global.json()))?,
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
             }
@@ -145,10 +150,26 @@ impl ScanArgs {
     }
 }
 
-fn write_page(out: &mut impl Write, page: &proto::ScanResponse, json: bool) -> io::Result<()> {
+fn use_stored_keys(request: &mut proto::ScanRequest, numbers: NumberKeys) {
+    request.key = numbers.partition_key(&request.key);
+    request.start = number_keys::sort_key(numbers, &request.start);
+    request.end = number_keys::sort_key(numbers, &request.end);
+    if numbers.has_sort_numbers() && !request.prefix.is_empty() {
+        output::note(
+            "quoral: the sort keys of this table are numbers, and --prefix compares their stored form; use --start and --end",
+        );
+    }
+}
+
+fn write_page(
+    out: &mut impl Write,
+    page: &proto::ScanResponse,
+    keys: &KeyFormat,
+    json: bool,
+) -> io::Result<()> {
     for entry in &page.entries {
         if json {
-            let mut object = key_object(&entry.key, &entry.sort);
+            let mut object = keys.object(&entry.key, &entry.sort);
             object.insert("siblings".into(), siblings_json(&entry.siblings));
             object.insert("context".into(), output::context_text(&entry.context).into());
             write_json(out, &object)?;
@@ -156,7 +177,7 @@ fn write_page(out: &mut impl Write, page: &proto::ScanResponse, json: bool) -> i
             continue;
         }
         let key = escape(&entry.key);
-        let sort = escape(&entry.sort);
+        let sort = keys.sort_text(&entry.sort);
         for sibling in &entry.siblings {
             writeln!(out, "{key}\t{sort}\t{}", value_text(sibling))?;
         }

@@ -18,12 +18,14 @@ use self::action::Action;
 use super::client::Kv;
 use super::global::Global;
 use super::input::Text;
+use super::number_keys;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{key_object, millis, show_key, siblings_json, value_text};
 use super::script::take_command;
 use crate::proto::transact_action::Kind;
 use crate::proto::{self, precondition};
 use crate::text::escape::escape;
+use crate::text::number_keys::NumberKeys;
 use crate::types::error::Invalid;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
@@ -175,7 +177,7 @@ impl TransactArgs {
 
     async fn send(&self, global: &Global, Actions { writes, gets, .. }: &Actions) -> CliResult {
         if !gets.is_empty() {
-            return read(global, gets).await;
+            return read(global, &with_stored_keys(global, gets.clone()).await?).await;
         }
         if writes.is_empty() {
             return Err(CliError::usage("there is no action in the arguments or on stdin"));
@@ -184,6 +186,22 @@ impl TransactArgs {
         let answer = write(global, writes, self.request_id.unwrap_or_else(random_id)).await?;
         report(global, writes, &answer)
     }
+}
+
+async fn with_stored_keys(
+    global: &Global,
+    mut gets: Vec<proto::TransactKey>,
+) -> Result<Vec<proto::TransactKey>, CliError> {
+    if gets.iter().any(|get| NumberKeys::may_apply(&get.key, &get.sort)) {
+        let list = super::request::keyspaces(&global.client()?).await?;
+        for get in &mut gets {
+            let name = if get.keyspace.is_empty() { global.keyspace() } else { &get.keyspace };
+            let numbers = number_keys::among(&list.keyspaces, name);
+            get.key = numbers.partition_key(&get.key);
+            get.sort = number_keys::sort_key(numbers, &get.sort);
+        }
+    }
+    Ok(gets)
 }
 
 async fn write(

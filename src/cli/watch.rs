@@ -18,11 +18,13 @@ use tokio::time::{Instant, sleep, timeout};
 use self::lines::{Cursors, Lines};
 use self::stdout::Stdout;
 use super::global::Global;
+use super::number_keys::{self, KeyFormat};
 use super::outage::Outage;
 use super::output::{self, CliError, CliResult, Exit, note};
 use super::request::arg_bytes;
 use super::signals::Signals;
 use crate::proto::{WatchFrom, WatchRequest};
+use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
 
 /// Without a note, a cluster that is down would look like a quiet keyspace.
@@ -46,7 +48,7 @@ and escaped as by scan. A value with a TTL is followed by \\(expires TIME).
 JSON: the lines of scan; a deleted key has no siblings.")]
 pub struct WatchArgs {
     /// Partition key; without it, the whole keyspace is watched.
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", allow_negative_numbers = true)]
     key: Option<OsString>,
     /// Begin with all that is stored, with the next write, or after a cursor.
     #[arg(long, value_name = "start|now|CURSOR", default_value = "now")]
@@ -87,7 +89,11 @@ impl WatchArgs {
 
     /// A signal is the usual end, and no error unless a mark was asked for.
     pub async fn run(self, global: &Global) -> CliResult {
-        let request = self.request(global)?;
+        let mut request = self.request(global)?;
+        if NumberKeys::may_apply(&request.key, &[]) {
+            let numbers = number_keys::ask(&global.client()?, global.keyspace()).await?;
+            request.key = numbers.partition_key(&request.key);
+        }
         let watch = global.client()?.routed()?.watch_raw(request);
         let mut signals = Signals::new()?;
         let mut stdout = Stdout::default();
@@ -97,7 +103,7 @@ impl WatchArgs {
             (false, false) => Cursors::Never,
         };
         let end = tokio::select! {
-            end = self.follow(watch, Lines::new(global.json(), cursors), &mut stdout) => end,
+            end = self.follow(global, watch, Lines::new(global.json(), cursors), &mut stdout) => end,
             closed = stdout::closed() => Err(closed),
             () = signals.next() => {
                 timeout(LAST_LINES_WITHIN, stdout.flush()).await.unwrap_or(Ok(()))?;
@@ -121,9 +127,16 @@ impl WatchArgs {
     }
 
     /// Succeeds only with `--until-mark`.
-    async fn follow(&self, watch: RawWatch, mut lines: Lines, stdout: &mut Stdout) -> Result<(), CliError> {
+    async fn follow(
+        &self,
+        global: &Global,
+        watch: RawWatch,
+        mut lines: Lines,
+        stdout: &mut Stdout,
+    ) -> Result<(), CliError> {
         let mut watch = if self.until_mark { watch } else { watch.give_up_after(TELL_AFTER) };
         let mut is_patient = false;
+        let mut knows_keys = false;
         let mut outage = Outage::default();
         // The code of the error that the user was last told.
         let mut stalled = None;
@@ -145,6 +158,11 @@ impl WatchArgs {
                     continue;
                 }
             };
+            // The schema is asked for only now, because the watch itself decides how long to wait for a cluster that is down.
+            if !knows_keys {
+                lines.keys = KeyFormat::new(number_keys::ask(&global.client()?, global.keyspace()).await?);
+                knows_keys = true;
+            }
             is_patient = !self.until_mark;
             outage = Outage::default();
             if (page.mark_ms != 0 || page.scanned) && stalled.take().is_some() {

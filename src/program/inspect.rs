@@ -41,9 +41,11 @@ use self::offline::Offline;
 use self::source::{KeyArgs, Where, blocking};
 use crate::cli::explain::{self, key_text};
 use crate::cli::global::Global;
+use crate::cli::number_keys;
 use crate::cli::output::{self, CliError, CliResult, Exit};
 use crate::clock::{Clock as _, SystemClock};
 use crate::proto;
+use crate::text::number_keys::NumberKeys;
 
 /// Look into the cluster, or into the data directory of a stopped node.
 #[derive(Debug, Subcommand)]
@@ -95,11 +97,12 @@ impl RecordArgs {
     fn run(self, global: &Global) -> CliResult {
         let key = self.key.key()?;
         let Some(path) = &self.from.data_dir else {
-            let answer = blocking(explain::ask(global, &key))?;
+            let (key, answer) = blocking(explain::ask(global, key))?;
             explain::show(global, &key, &answer)?;
             return Ok(exit_of(&answer));
         };
         let offline = Offline::open(path)?;
+        let key = number_keys::named(NumberKeys::in_map(&offline.map, global.keyspace()), key)?.stored;
         let place = offline.place(global.keyspace(), &key)?;
         let found = offline.found(&place, &key)?;
         let now = SystemClock::default().wall();

@@ -29,3 +29,19 @@ pub fn sortable(text: &str) -> Option<String> {
     let complement = magnitude.bytes().map(|digit| char::from(b'9' - digit + b'0'));
     Some(['-'].into_iter().chain(complement).chain([':']).collect())
 }
+
+/// Reads what [`sortable`] has written, and returns the number with an exponent. Some other texts are read too.
+pub fn from_sortable(text: &str) -> Option<String> {
+    if text == "0" {
+        return Some(text.into());
+    }
+    let (sign, magnitude) = match text.strip_prefix('-') {
+        Some(negative) => {
+            let complement = |digit: char| char::from_digit(9 - digit.to_digit(10)?, 10);
+            ("-", negative.strip_suffix(':')?.chars().map(complement).collect::<Option<String>>()?)
+        }
+        None => ("", text.strip_prefix('1')?.to_owned()),
+    };
+    let (exponent, digits) = magnitude.split_at_checked(4)?;
+    Some(format!("{sign}0.{digits}e{}", exponent.parse::<i64>().ok()? - EXPONENT_BIAS))
+}

@@ -7,8 +7,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::cli::number_keys::KeyFormat;
 use crate::cli::output::context_text;
-use crate::cli::request::{key_object, siblings_json, value_text};
+use crate::cli::request::{siblings_json, value_text};
 use crate::proto::{Change, WatchResponse};
 use crate::text::escape::{escape, write_json};
 use crate::types::time::WallMs;
@@ -27,6 +28,7 @@ pub enum Cursors {
 
 /// Remembers when a cursor was last printed.
 pub struct Lines {
+    pub keys: KeyFormat,
     is_json: bool,
     cursors: Cursors,
     last_cursor: Option<Instant>,
@@ -35,7 +37,7 @@ pub struct Lines {
 
 impl Lines {
     pub fn new(is_json: bool, cursors: Cursors) -> Lines {
-        Lines { is_json, cursors, last_cursor: None, has_marked: false }
+        Lines { keys: KeyFormat::default(), is_json, cursors, last_cursor: None, has_marked: false }
     }
 
     /// The cursor comes after its changes, so a script may store it as soon as it reads it.
@@ -63,13 +65,13 @@ impl Lines {
 
     fn write_change(&self, out: &mut impl Write, change: &Change) -> io::Result<()> {
         if self.is_json {
-            let mut object = key_object(&change.key, &change.sort);
+            let mut object = self.keys.object(&change.key, &change.sort);
             object.insert("siblings".into(), siblings_json(&change.siblings));
             object.insert("context".into(), context_text(&change.context).into());
             write_json(out, &object)?;
         } else {
             let kind = if change.siblings.is_empty() { "del" } else { "put" };
-            write!(out, "{kind}\t{}\t{}", escape(&change.key), escape(&change.sort))?;
+            write!(out, "{kind}\t{}\t{}", escape(&change.key), self.keys.sort_text(&change.sort))?;
             for sibling in &change.siblings {
                 write!(out, "\t{}", value_text(sibling))?;
                 // No value begins with `\(expires `, so this field can't be taken for a sibling.

@@ -8,8 +8,10 @@ use super::source::{KeyArgs, Where, blocking};
 use crate::cli::columns;
 use crate::cli::explain::{self, place_text};
 use crate::cli::global::Global;
+use crate::cli::number_keys;
 use crate::cli::output::{self, CliError, CliResult, Exit};
 use crate::proto;
+use crate::text::number_keys::NumberKeys;
 use crate::types::ids::NodeId;
 use crate::types::key::Key;
 
@@ -25,14 +27,19 @@ pub struct PreflistArgs {
 impl PreflistArgs {
     pub(super) fn run(self, global: &Global) -> CliResult {
         let key = self.key.key()?;
-        let view = match &self.from.data_dir {
-            Some(path) => offline_preflist(&Offline::open(path)?, global.keyspace(), &key)?,
-            None => blocking(explain::ask(global, &key))?,
+        let (key, view) = match &self.from.data_dir {
+            Some(path) => {
+                let offline = Offline::open(path)?;
+                let key = number_keys::named(NumberKeys::in_map(&offline.map, global.keyspace()), key)?;
+                let view = offline_preflist(&offline, global.keyspace(), &key.stored)?;
+                (key, view)
+            }
+            None => blocking(explain::ask(global, key))?,
         };
         if global.json() {
-            output::print_json(&preflist_json(&key, &view))?;
+            output::print_json(&preflist_json(&key.stored, &view))?;
         } else {
-            output::print(preflist_text(&key, &view))?;
+            output::print(preflist_text(&key.typed, &view))?;
         }
         Ok(Exit::Done)
     }

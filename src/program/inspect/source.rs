@@ -25,9 +25,10 @@ pub struct Where {
 #[derive(Debug, Args)]
 pub struct KeyArgs {
     /// Partition key.
+    #[arg(allow_negative_numbers = true)]
     key: OsString,
     /// Sort key.
-    #[arg(long, value_name = "SORT")]
+    #[arg(long, value_name = "SORT", allow_negative_numbers = true)]
     sort: Option<OsString>,
 }
 
