@@ -15,6 +15,7 @@ use std::collections::{HashSet, VecDeque};
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::checkpoint::{Checkpoint, LoadPoint, Owner};
 use super::global::{Global, whole};
 use super::input::Stream;
+use super::number_keys::among;
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::Known;
 use super::progress::{Progress, thousands};
@@ -50,12 +52,16 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
 /// The time between two updates of the progress on the screen.
 const TICK: Duration = Duration::from_millis(100);
 
+const ITEMS_WITHOUT_TABLE: &str = "load: the rows are items of a DynamoDB table, but this keyspace is no table, so DynamoDB \
+    clients won't find them. `quoral keyspace create NEW --like OLD` creates a table with the schema of another";
+
 /// Load rows from a JSON or CSV file into a keyspace.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral load rows.ndjson
   quoral load rows.ndjson --endpoints 127.0.0.1:7400,127.0.0.1:7410
   quoral load products.csv.gz --key-field sku
+  quoral load orders.csv --keyspace Orders
   quoral load orders.json --dynamodb --keyspace Orders
   quoral load orders.json --dynamodb --key-field pk --sort-field sk
   jq -Rc '{key: ., value: \"\"}' /usr/share/dict/words | quoral load -
@@ -68,6 +74,9 @@ of Redis, as `quoral dump` writes it.
 
 Rows are JSON objects (one a line, indented, or in an array), or CSV or TSV with
 these names in its header. The file may be UTF-8 or UTF-16, and gzip-compressed.
+
+A DynamoDB table also takes rows with any fields, which become its items. Its
+schema names their keys, and gives the types of these.
 
 If a load is stopped, the same command continues it. Until the load is done,
 FILE.progress remembers how far it is.")]
@@ -163,6 +172,7 @@ struct Load {
     repeats: Option<Repeats>,
     /// The name of `--expiry-field`, until a row has a time in it.
     unused_expiry_field: Option<String>,
+    is_table: bool,
     /// Whether an earlier load has done the first rows.
     is_resumed: bool,
     waiting: VecDeque<WaitingRow>,
@@ -224,10 +234,13 @@ impl LoadArgs {
             size,
             expansion: 1.0,
             repeats: match conflicts {
-                Conflicts::Lww | Conflicts::Cas => Some(Repeats::default()),
+                Conflicts::Lww | Conflicts::Cas => {
+                    Some(Repeats::new(among(slice::from_ref(&info), &info.name)))
+                }
                 Conflicts::Siblings => None,
             },
             unused_expiry_field: if info.table.is_empty() { self.expiry_field.clone() } else { None },
+            is_table: !info.table.is_empty(),
             is_resumed: from.rows > 0,
             waiting: VecDeque::new(),
             in_flight: JoinSet::new(),
@@ -274,15 +287,10 @@ impl LoadArgs {
             sort_field: self.sort_field.clone(),
             expiry_field: self.expiry_field.clone(),
             dynamodb: self.dynamodb || export.is_some(),
-            table_key: None,
+            table: None,
             items: export.map(|export| export.items),
         };
         let name = &keyspace.name;
-        if !keyspace.table.is_empty() && !options.dynamodb && self.key_field.is_none() {
-            output::note(format!(
-                "load: {name} is a DynamoDB table, so without --dynamodb the file must be a dump of one"
-            ));
-        }
         match Table::from_json(&keyspace.table)? {
             Some(table) => options
                 .for_table(table)
@@ -412,6 +420,10 @@ impl Load {
             Chunk::Batch(Batch { rows, bad, point, expansion }) => {
                 self.expansion = expansion;
                 self.unused_expiry_field.take_if(|_| rows.iter().any(|(_, row)| row.expires_at_ms.is_some()));
+                let is_first = self.acknowledged.rows == 0 && self.open.is_empty();
+                if is_first && !self.is_table && rows.first().is_some_and(|(_, row)| reader::is_item(row)) {
+                    self.progress.note(ITEMS_WITHOUT_TABLE);
+                }
                 for (at, problem) in bad {
                     self.skip(at, &problem.to_string());
                 }
@@ -500,9 +512,14 @@ impl Load {
         let took = self.progress.finish(self.rows, &skipped);
         let Repeats { count: repeated, first, .. } = self.repeats.take().unwrap_or_default();
         if let Some(first) = first {
+            let advice = if self.is_table {
+                "To keep all, load into a table whose keys tell them apart"
+            } else {
+                "If another field tells them apart, name both with --key-field and --sort-field. To keep all as siblings, load into a keyspace with `--conflicts siblings`"
+            };
             output::note(format!(
                 "load: rows that replaced an earlier row of the same key: {}, first {first}. This keyspace keeps only the \
-                 last value. If another field tells them apart, name both with --key-field and --sort-field. To keep all as siblings, load into a keyspace with `--conflicts siblings`",
+                 last value. {advice}",
                 thousands(repeated)
             ));
         }

@@ -20,6 +20,7 @@ mod dynamodb;
 pub mod export;
 mod foreign;
 mod json;
+mod plain;
 mod table;
 mod table_row;
 
@@ -29,10 +30,10 @@ use std::{fmt, thread};
 use tokio::sync::mpsc;
 
 use self::json::Json;
+pub use self::plain::is_item;
 use self::table::Table;
 use super::checkpoint::LoadPoint;
 use super::input::{Stream, Text, invalid};
-use crate::dynamodb::keys::KeySchema;
 use crate::dynamodb::table::Table as Schema;
 use crate::text::escape::excerpt;
 use crate::text::rows::{self, Row};
@@ -96,22 +97,15 @@ pub struct Options {
     pub expiry_field: Option<String>,
     /// The rows are items of DynamoDB. This and the two fields above need `key_field`.
     pub dynamodb: bool,
-    /// Set if the items go into a DynamoDB table, and keep their types.
-    pub table_key: Option<KeySchema>,
+    /// Set if the rows go into a DynamoDB table, as its items.
+    pub table: Option<Schema>,
     /// How many rows a manifest has promised.
     pub items: Option<u64>,
 }
 
 impl Options {
-    /// The options for a load into a DynamoDB table. Without `dynamodb`, the rows must be those of a dump of such a table.
-    pub fn for_table(self, schema: Schema) -> Result<Options, &'static str> {
-        if !self.dynamodb {
-            return if self.key_field.is_some() {
-                Err("which can't take plain JSON or CSV; for items in DynamoDB's typed JSON, use --dynamodb")
-            } else {
-                Ok(self)
-            };
-        }
+    /// The options for a load into a DynamoDB table. Without `dynamodb` and `key_field`, the rows may also be those of a dump.
+    pub fn for_table(mut self, schema: Schema) -> Result<Options, &'static str> {
         let key_field = Some(schema.key.partition.name.clone());
         let sort_field = schema.key.sort.as_ref().map(|sort| sort.name.clone());
         let differs = |given: &Option<String>, own: &Option<String>| given.is_some() && given != own;
@@ -123,12 +117,22 @@ impl Options {
                 "whose schema names its keys and its TTL: leave out --key-field, --sort-field and --expiry-field",
             );
         }
-        Ok(Options { key_field, sort_field, table_key: Some(schema.key), ..self })
+        if self.dynamodb {
+            self.key_field = key_field;
+            self.sort_field = sort_field;
+        }
+        Ok(Options { table: Some(schema), ..self })
+    }
+
+    /// The field that has the partition key, unless the rows must be those of a dump.
+    fn key_name(&self) -> Option<&str> {
+        let of_table = self.table.as_ref().map(|table| table.key.partition.name.as_str());
+        self.key_field.as_deref().or(of_table)
     }
 
     fn row_of_item(&self, item: &dynamodb::Item) -> Result<Row, Invalid> {
-        match &self.table_key {
-            Some(key) => table_row::of(item, key),
+        match &self.table {
+            Some(table) => table_row::of(item, &table.key),
             None => {
                 self.refine(rows::parse(dynamodb::plain(item).get().as_bytes(), self.key_field.as_deref())?)
             }
@@ -139,29 +143,41 @@ impl Options {
         if self.dynamodb {
             return self.row_of_item(&dynamodb::from_json(json)?);
         }
-        self.refine(rows::parse(json, self.key_field.as_deref())?)
+        let Some(table) = &self.table else {
+            return self.refine(rows::parse(json, self.key_field.as_deref())?);
+        };
+        match rows::parse(json, None) {
+            Ok(row) if self.key_field.is_none() && plain::is_dumped(&row, table) => Ok(row),
+            _ => plain::of_json(json, table),
+        }
     }
 
     fn row_of_cells(&self, cells: Vec<(String, &str)>) -> Result<Row, Invalid> {
         let key_field = self.key_field.as_deref();
-        if !self.dynamodb {
-            return self.refine(rows::from_cells(cells, key_field)?);
+        match (&self.table, self.dynamodb) {
+            (None, false) => self.refine(rows::from_cells(cells, key_field)?),
+            (Some(table), false) => match rows::from_cells(cells.clone(), None) {
+                Ok(row) if key_field.is_none() && plain::is_dumped(&row, table) => Ok(row),
+                _ => plain::of_cells(cells, table),
+            },
+            (Some(_), true) if !console::has_types(&cells, key_field) => {
+                let problem = "has no types, so a table would get strings in place of numbers; load an export, or the output of \
+                               `aws dynamodb scan`. For plain CSV, leave out --dynamodb";
+                Err(Invalid::new("header", problem))
+            }
+            (_, true) => self.row_of_item(&console::item(cells, key_field, self.sort_field.as_deref())?),
         }
-        if self.table_key.is_some() && !console::has_types(&cells, key_field) {
-            let problem = "has no types, so a table would get strings in place of numbers; load an export, or the output of `aws dynamodb scan`";
-            return Err(Invalid::new("header", problem));
-        }
-        self.row_of_item(&console::item(cells, key_field, self.sort_field.as_deref())?)
     }
 
     /// The separator of this line, if the line is a header.
     fn separator_of(&self, line: &[u8]) -> Option<u8> {
-        let key_field = self.key_field.as_deref();
-        let separator = table::separator_of(line, key_field);
-        if separator.is_some() || !self.dynamodb {
+        let separator = table::separator_of(line, self.key_field.as_deref());
+        if separator.is_some() || !self.dynamodb && self.table.is_none() {
             return separator;
         }
-        console::typed_key_names(key_field?).iter().find_map(|name| table::separator_of(line, Some(name)))
+        let key = self.key_name()?;
+        let mut names = [key.to_owned()].into_iter().chain(console::typed_key_names(key));
+        names.find_map(|name| table::separator_of(line, Some(&name)))
     }
 
     fn refine(&self, row: Row) -> Result<Row, Invalid> {
@@ -288,7 +304,7 @@ impl Reader {
     }
 
     fn find_format(&mut self) -> io::Result<Record> {
-        let key_field = self.options.key_field.as_deref();
+        let key_field = self.options.key_name();
         self.text.take_while(|byte| byte == b' ' || byte == b'\t')?;
         if matches!(self.text.peek()?, Some(b'{' | b'[')) {
             self.format = Format::Json(Json::new(self.options.dynamodb));
@@ -312,7 +328,7 @@ impl Reader {
     }
 
     fn why_no_header(&self) -> Invalid {
-        let key_field = self.options.key_field.as_deref();
+        let key_field = self.options.key_name();
         let line = self.text.record.trim_ascii();
         let mut below = self.text.buffered().split(|byte| *byte == b'\n').take(TITLE_LINES);
         let begins = |line: &[u8]| {

@@ -8,11 +8,13 @@ use std::hash::{BuildHasher, RandomState};
 
 use super::explain::key_text;
 use super::reader::Location;
+use crate::text::number_keys::NumberKeys;
 use crate::types::key::Key;
 
 /// The keys that a load has stored lately.
 #[derive(Default)]
 pub struct Repeats {
+    numbers: NumberKeys,
     hasher: RandomState,
     newer: HashSet<u64>,
     older: HashSet<u64>,
@@ -23,12 +25,19 @@ pub struct Repeats {
 }
 
 impl Repeats {
+    pub fn new(numbers: NumberKeys) -> Repeats {
+        Repeats { numbers, ..Repeats::default() }
+    }
+
     /// Notes a stored row. A key is forgotten after `remembered` other keys at the earliest.
     pub fn add(&mut self, key: &Key, at: Location, remembered: usize) {
         let hash = self.hasher.hash_one(key);
         if !self.newer.insert(hash) || self.older.contains(&hash) {
             self.count += 1;
-            self.first.get_or_insert_with(|| format!("{} in {at}", key_text(key)));
+            self.first.get_or_insert_with(|| {
+                let shown = Key::new(key.partition_key().clone(), self.numbers.shown(key.sort_key()));
+                format!("{} in {at}", key_text(shown.as_ref().unwrap_or(key)))
+            });
         }
         if self.newer.len() > remembered {
             std::mem::swap(&mut self.newer, &mut self.older);

@@ -56,9 +56,10 @@ const LOOKS_LIKE_SECONDS: std::ops::Range<u64> = 100_000_000..100_000_000_000;
 
 /// The content of a field.
 #[derive(Clone, Copy)]
-pub(super) enum Given<'a> {
+pub enum Given<'a> {
     /// Valid JSON of any type.
     Json(&'a str),
+    /// A cell of a CSV file.
     Cell(&'a str),
 }
 
@@ -92,7 +93,7 @@ impl<'de> Deserialize<'de> for Fields<'de> {
 
 impl Given<'_> {
     /// A string or a number as text. `field` is for the error.
-    pub(super) fn text(self, field: &str) -> Result<String, Invalid> {
+    pub fn text(self, field: &str) -> Result<String, Invalid> {
         let json = match self {
             Given::Cell(text) => return Ok(text.to_owned()),
             Given::Json(json) => json,
@@ -191,7 +192,8 @@ pub fn parse_base64(field: &str, text: &str) -> Result<Vec<u8>, Invalid> {
     BASE64.decode(text).map_err(|e| Invalid::new(field, format!("is not base64: {e}")))
 }
 
-pub(super) fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid> {
+/// The fields of a JSON object in their order, with those that appear twice.
+pub fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid> {
     // serde_json would quote the whole string in its error, with up to six bytes for one.
     if json.trim_ascii_start().starts_with('"') {
         return Err(Invalid::new(
@@ -212,10 +214,14 @@ pub(super) fn fields_of(json: &str) -> Result<Vec<(String, Given<'_>)>, Invalid>
     Ok(fields)
 }
 
+/// The text of a row of JSON. Files that were joined have a byte order mark at the start of each part.
+pub fn json_text(json: &[u8]) -> Result<&str, Invalid> {
+    utf8(json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json).trim_ascii_end())
+}
+
 /// Parses one JSON object into a row.
 pub fn parse(json: &[u8], key_field: Option<&str>) -> Result<Row, Invalid> {
-    // Files that were joined have a mark at the start of each part.
-    let json = utf8(json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json).trim_ascii_end())?;
+    let json = json_text(json)?;
     let fields = fields_of(json)?;
     match key_field {
         Some(name) => checked(key_of(&fields, name)?, Bytes::new(), compact(json), None),

@@ -109,7 +109,7 @@ def test_only_items_are_loaded(cluster, table):
     load = ["load", "-", "--keyspace", table.name]
     for value in ("no item", json.dumps(typed(pk="another key"))):
         assert "line 1" in cluster.refusal(*load, stdin=json.dumps({"key": "a", "value": value}))
-    assert "without --dynamodb" in cluster.refusal(*load, stdin=export_lines([{"pk": "a"}]))
+    assert "add --dynamodb" in cluster.refusal(*load, stdin=export_lines([{"pk": "a"}]))
     for item in ({"pk": 1}, {"other": "a"}):
         assert "pk" in cluster.refusal(*load, "--dynamodb", stdin=export_lines([item]))
     assert table.items() == []

@@ -42,11 +42,7 @@ pub fn item(
     let mut item = Item::new();
     for (column, cell) in cells.iter().filter(|(_, cell)| !cell.is_empty()) {
         let (name, value) = match name_and_type(column) {
-            Some((name, kind)) if has_types => {
-                let wrong =
-                    || Invalid::new(name, format!("is {}, not of the type {kind}", excerpt(cell.as_bytes())));
-                (name, of_type(kind, cell).ok_or_else(wrong)?)
-            }
+            Some((name, kind)) if has_types => (name, typed_cell(name, kind, cell)?),
             _ => (column.as_str(), without_type(cell)),
         };
         if (is_field(name, key_field) || is_field(name, sort_field)) && is_rounded(cell) {
@@ -58,7 +54,14 @@ pub fn item(
     Ok(item)
 }
 
-fn name_and_type(column: &str) -> Option<(&str, &str)> {
+/// The value of a cell in a column of this type. `name` is for the error.
+pub fn typed_cell(name: &str, kind: &str, cell: &str) -> Result<Typed, Invalid> {
+    let wrong = || Invalid::new(name, format!("is {}, not of the type {kind}", excerpt(cell.as_bytes())));
+    of_type(kind, cell).ok_or_else(wrong)
+}
+
+/// Splits a column such as `price (N)`.
+pub fn name_and_type(column: &str) -> Option<(&str, &str)> {
     column.strip_suffix(')')?.rsplit_once(" (").filter(|(_, kind)| TYPES.contains(kind))
 }
 
@@ -112,7 +115,7 @@ fn unquoted(cell: &str) -> Option<String> {
 }
 
 /// Whether this is how a spreadsheet saves a long number, as in `1.23457E+11` or `1,23457E+11`.
-fn is_rounded(cell: &str) -> bool {
+pub fn is_rounded(cell: &str) -> bool {
     let is_digits = |text: &[u8]| text.iter().all(u8::is_ascii_digit);
     match cell.as_bytes() {
         [b'1'..=b'9', b'.' | b',', fraction @ .., b'E', b'+', b'1'..=b'9', b'0'..=b'9'] => {

@@ -11,13 +11,15 @@ use crate::dynamodb::value::Item;
 use crate::text::escape::printable;
 use crate::text::rows::Row;
 use crate::types::error::Invalid;
+use crate::types::key::Key;
 use crate::types::value_kind::ValueKind;
 
 fn attributes(item: &dynamodb::Item) -> Value {
     Map::from_iter(item.iter().map(|(name, value)| (name.clone(), typed(value)))).into()
 }
 
-fn typed(value: &Typed) -> Value {
+/// The value as the API spells it.
+pub fn typed(value: &Typed) -> Value {
     let (name, content): (&str, Value) = match value {
         Typed::S(text) => ("S", text.as_str().into()),
         Typed::B(base64) => ("B", base64.as_str().into()),
@@ -34,14 +36,14 @@ fn typed(value: &Typed) -> Value {
 }
 
 pub fn of(item: &dynamodb::Item, key: &KeySchema) -> Result<Row, Invalid> {
+    checked(&attributes(item).to_string(), |item| key.key_of(item))
+}
+
+/// `json` is an item as the API spells it.
+pub fn checked(json: &str, key_of: impl FnOnce(&Item) -> Result<Key, BadInput>) -> Result<Row, Invalid> {
     let row = || -> Result<Row, BadInput> {
-        let item = Item::from_json(attributes(item).to_string().as_bytes())?;
-        Ok(Row {
-            key: key.key_of(&item)?,
-            value: item.to_stored()?,
-            expires_at_ms: None,
-            kind: ValueKind::Bytes,
-        })
+        let item = Item::from_json(json.as_bytes())?;
+        Ok(Row { key: key_of(&item)?, value: item.to_stored()?, expires_at_ms: None, kind: ValueKind::Bytes })
     };
     row().map_err(|why| Invalid::new("item", printable(&why.to_string())))
 }

@@ -34,7 +34,7 @@ impl Read for Slow {
 
 const fn options(skip_bad: bool) -> Options {
     Options {
-        table_key: None,
+        table: None,
         skip_bad,
         key_field: None,
         sort_field: None,

@@ -34,7 +34,7 @@ pub(super) fn check_table(meant: Option<KeyspaceId>, route: &Route) -> Result<()
             Err(Failure::early(Cause::UnknownKeyspace(name.clone())))
         }
         None if route.map.modes.tables.contains_key(&route.keyspace.id) => {
-            let advice = "write to it with DynamoDB's API, or with `quoral load --dynamodb`";
+            let advice = "write to it with DynamoDB's API, or with `quoral load`";
             Err(Invalid::new("keyspace", format!("{name:?} is a DynamoDB table: {advice}")).into())
         }
         Some(_) | None => Ok(()),
