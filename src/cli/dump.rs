@@ -130,6 +130,13 @@ impl DumpArgs {
     pub async fn run(self, global: &Global) -> CliResult {
         let known = Known::ask(global).await?;
         let info = keyspace(&global.client()?, global.keyspace(), "read").await?;
+        if !info.table.is_empty() {
+            let name = &info.name;
+            output::note(format!(
+                "dump: {name} is a DynamoDB table, and a dump has its items without its schema. Load it into a table with the \
+                 same keys, as `quoral keyspace create NEW --like {name}` makes one"
+            ));
+        }
         let owner = Owner {
             cluster_id: known.cluster_id.clone(),
             keyspace: global.keyspace().to_owned(),

@@ -10,6 +10,8 @@ use super::mirrored;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{self, not_found};
 use crate::cli::columns;
+use crate::clock::{Clock as _, SystemClock};
+use crate::dynamodb::table::Table;
 use crate::proto;
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::Applied;
@@ -22,6 +24,7 @@ use crate::types::units;
   quoral keyspace create carts --conflicts siblings
   quoral keyspace create shop --conflicts cas
   quoral keyspace create sessions --n 3 --r 1 --w 3 --ttl 30m
+  quoral keyspace create OrdersCopy --like Orders
   quoral keyspace list
   quoral keyspace show carts -o json
   quoral keyspace update sessions --r 2 --w 2 --ttl none
@@ -154,6 +157,11 @@ pub struct CreateArgs {
     /// Keep a feed of changes, for watch and incremental backups.
     #[arg(long)]
     feed: bool,
+    /// Create an empty DynamoDB table with the schema of this one.
+    ///
+    /// It gets the same keys, indexes, TTL, tags, deletion protection, n and feed. Rights and the audit setting are not copied.
+    #[arg(long, value_name = "TABLE", conflicts_with_all = ["conflicts", "r", "w", "sloppy", "ttl"])]
+    like: Option<String>,
 }
 
 impl KeyspaceVerb {
@@ -184,7 +192,7 @@ impl CreateArgs {
             Some(ttl) if ttl.is_zero() => return Err(CliError::usage("--ttl: is 0, must be at least 1ms")),
             ttl => ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         };
-        let request = proto::CreateKeyspaceRequest {
+        let mut request = proto::CreateKeyspaceRequest {
             feed: self.feed,
             restoring: String::new(),
             table: String::new(),
@@ -196,6 +204,13 @@ impl CreateArgs {
             sloppy: self.sloppy,
             ttl_ms,
         };
+        if let Some(name) = &self.like {
+            let model = find(global, name).await?;
+            request.table = schema_like(&model)?.to_json();
+            request.conflicts = model.conflicts;
+            request.n = self.n.unwrap_or(model.n);
+            request.feed |= model.feed;
+        }
         let answer = global
             .client()?
             .call_cluster(Op::Write, |mut cluster| {
@@ -205,6 +220,19 @@ impl CreateArgs {
             .await?;
         show(global, &check_feed(in_answer(answer.keyspace)?, self.feed, "was created")?)
     }
+}
+
+/// The schema for a new table. It has an id and a time of its own, by which tools tell that a table was replaced.
+fn schema_like(model: &proto::KeyspaceInfo) -> Result<Table, CliError> {
+    let Some(table) = Table::from_json(&model.table)? else {
+        let name = &model.name;
+        return Err(CliError::usage(format!(
+            "--like: {name:?} is not a DynamoDB table; give the options that `quoral keyspace show {name}` shows instead"
+        )));
+    };
+    let hex = format!("{:032x}", rand::random::<u128>());
+    let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
+    Ok(Table { id, created_ms: SystemClock::default().wall(), ..table })
 }
 
 impl UpdateArgs {
@@ -317,12 +345,7 @@ fn check_feed(
 }
 
 async fn list(global: &Global) -> Result<proto::ListKeyspacesResponse, CliError> {
-    let client = global.client()?;
-    client
-        .call_cluster(Op::Read, |mut cluster| async move {
-            cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await
-        })
-        .await
+    request::keyspaces(&global.client()?).await
 }
 
 /// Looks up the keyspace with this name. If it does not exist, the error has exit code 3.
