@@ -23,6 +23,7 @@ use crate::report::status::json::{proved, to_json};
 use crate::report::status::notes;
 use crate::report::status::verdict;
 use crate::text::escape::printable;
+use crate::types::policy::LEDGER;
 use crate::types::time::WallMs;
 
 /// How often `--watch` shows the state again.
@@ -153,12 +154,13 @@ fn backups_line(status: &proto::StatusResponse, is_wide: bool) -> Option<String>
     (!parts.is_empty()).then(|| format!("last backup: {}", parts.join(", ")))
 }
 
-/// A line for each of the largest keyspaces. `None` if all are empty, or have no estimate.
+/// A line for each of the largest keyspaces. `None` if all are empty, or have no estimate. The internal keyspace has no data of users,
+/// so it comes last, and only with `--wide`.
 fn size_lines(status: &proto::StatusResponse, is_wide: bool) -> Option<String> {
     let bytes = |size: &proto::KeyspaceSize| size.live_bytes.saturating_add(size.dead_bytes);
     let mut sizes: Vec<_> = status.keyspaces.iter().filter_map(|of| Some((&of.keyspace, of.size?))).collect();
-    sizes.retain(|(_, size)| bytes(size) > 0);
-    sizes.sort_by_key(|(_, size)| std::cmp::Reverse(bytes(size)));
+    sizes.retain(|(name, size)| bytes(size) > 0 && (is_wide || *name != LEDGER));
+    sizes.sort_by_key(|(name, size)| (*name == LEDGER, std::cmp::Reverse(bytes(size))));
     let mut lines = Vec::new();
     for (name, size) in sizes.iter().take(if is_wide { usize::MAX } else { SIZES_SHOWN }) {
         lines.push(format!(
@@ -280,6 +282,9 @@ mod tests {
         );
         assert!(text.ends_with("2.0 KiB\nand 1 more with rows (see --wide)"), "{text}");
         assert!(size_lines(&status, true).expect("lines").ends_with("1.0 KiB"));
+        status.keyspaces.push(proto::KeyspaceService { keyspace: LEDGER.into(), ..keyspace(9) });
+        assert_eq!(size_lines(&status, false), Some(text));
+        assert!(size_lines(&status, true).expect("lines").ends_with("9.0 KiB"));
     }
 
     #[test]

@@ -23,6 +23,10 @@ export function enlarged(real) {
   }]);
   details[0][1].jobs.push({ work: "backup", state: "running", done: 64, left: 192, unit: "partitions", reason: "keyspace tenant-7" });
   const keyspaces = list(1000, (at) => ({ name: `tenant-${at}`, unreadable: 0, unwritable: at === 777 ? 8 : 0 }));
+  keyspaces[0].name = "Orders".padEnd(255, "s");
+  keyspaces[1].name = "@transactions";
+  const policies = Object.fromEntries(keyspaces.map(({ name }) => [name, { ...real.policies.default, internal: name.startsWith("@") }]));
+  policies[keyspaces[0].name].table = { ttl_attribute: "ends", indexes: list(20, (at) => `by-attribute-${at}`) };
   const backups = keyspaces.slice(20).map(({ name }, at) => ({ keyspace: name, age_ms: at * 9000 }));
   return {
     ...real, hour,
@@ -38,7 +42,7 @@ export function enlarged(real) {
       unbuilt_indexes: [{ name: "by_email", node: "quoral-40", problem: "the disk is full" }],
     },
     details: Object.fromEntries(details),
-    policies: Object.fromEntries(keyspaces.map(({ name }) => [name, real.policies.default])),
+    policies,
     proofs: { proved: 60, unproved: 196, oldest_ms: real.now_ms - 700_000 },
     ring: { counts: [0, 256, 0], segments: list(256, (at) => [1, [at % 99, (at + 1) % 99, (at + 2) % 99]]) },
   };

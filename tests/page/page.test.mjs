@@ -218,9 +218,11 @@ describe("the page", { concurrency: 2 }, () => {
     assert.deepEqual(await page.locator("#nodes td button").allInnerTexts(), ["quoral-40"]);
     await page.getByRole("link", { name: "Keyspaces" }).click();
     await sees(page, "#keyspace-list tbody tr:first-child", "tenant-777writes fail");
+    await sees(page, "#keyspace-list tr", /^Orders+servingDynamoDB table.*ttl attribute: ends20 indexes/);
     await screenshot(page, "keyspaces");
+    assert.ok(await page.locator("#keyspace-list .scroll").evaluate((list) => list.scrollWidth <= list.clientWidth), "all columns fit");
     await page.getByRole("button", { name: "Show all 1,000" }).click();
-    await sees(page, "#keyspace-list tr:last-child", "tenant-999");
+    await sees(page, "#keyspace-list tr:last-child", /^@transactionsservinginternal.*not needed/);
   });
 
   test("knows each topic of `status`, and names only sections that the manual has", () => {

@@ -38,6 +38,7 @@ use crate::report::top;
 use crate::security::login::{Caller, Identity};
 use crate::telemetry::history::ClusterHistory;
 use crate::text::escape::to_json;
+use crate::text::number_keys::{NamedKey, NumberKeys};
 use crate::types::key::Key;
 
 const ONLY_ON_LOOPBACK: &str = "Without a login, this page shows keys only on loopback. Open it on the node's own \
@@ -109,7 +110,12 @@ async fn busiest<N: ClusterHandler>(
     let all = page.top.get(lifetime(&page.node.map()), async { Arc::new(page.node.top(by).await) }).await;
     let view =
         if page.shows_keys(&caller, &headers) { guard.show_top(&caller, &all)? } else { all.without_keys() };
-    Ok(answer(to_json(&top::to_json(&top::response(view)))))
+    let mut response = top::response(view);
+    let map = page.node.map();
+    for request in &mut response.slowest {
+        request.sort = NumberKeys::in_map(&map, &request.keyspace).shown(&request.sort);
+    }
+    Ok(answer(to_json(&top::to_json(&response))))
 }
 
 async fn replicas<N: ClusterHandler>(
@@ -125,10 +131,11 @@ async fn replicas<N: ClusterHandler>(
     let query = Query::parse(query.as_deref(), &["keyspace", "key", "sort"])?;
     let keyspace = query.text("keyspace")?.unwrap_or_default().to_owned();
     let key = Key::new(query.bytes("key").unwrap_or_default(), query.bytes("sort").unwrap_or_default())?;
-    let view = page.node.explain(&caller, ExplainRequest { keyspace, key }.validate()?).await?;
+    let NamedKey { stored, remark, .. } = NumberKeys::in_map(&page.node.map(), &keyspace).named(key)?;
+    let view = page.node.explain(&caller, ExplainRequest { keyspace, key: stored }.validate()?).await?;
     let replica = |of: &ReplicaView| json!({ "name": of.name, "zone": of.zone, "role": of.role, "version": of.version });
     let replicas: Value = view.replicas.iter().map(replica).collect();
-    Ok(answer(to_json(&json!({ "partition": view.partition, "replicas": replicas }))))
+    Ok(answer(to_json(&json!({ "partition": view.partition, "replicas": replicas, "remark": remark }))))
 }
 
 #[cfg(test)]

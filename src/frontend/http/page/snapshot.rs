@@ -85,6 +85,10 @@ fn job(job: &WorkReport) -> Value {
 }
 
 fn policy(map: &ClusterMap, keyspace: &Keyspace) -> Value {
+    let table = map.modes.tables.get(&keyspace.id).map(|table| {
+        let indexes = Vec::from_iter(table.indexes.iter().map(|index| &index.name));
+        json!({ "ttl_attribute": table.ttl_attribute, "indexes": indexes })
+    });
     json!({
         "conflicts": keyspace.conflicts.to_string(),
         "n": keyspace.n,
@@ -93,6 +97,8 @@ fn policy(map: &ClusterMap, keyspace: &Keyspace) -> Value {
         "sloppy": keyspace.sloppy,
         "ttl_ms": keyspace.ttl_ms,
         "feed": map.modes.feeds.contains_key(&keyspace.id),
+        "internal": keyspace.is_internal(),
+        "table": table,
     })
 }
 

@@ -57,6 +57,9 @@ export const prose = (text) => text.split("`").map((part, at) => (at % 2 ? h("co
 /** @param {string} text */
 export const muted = (text) => h("p", { class: "muted" }, prose(text));
 
+/** Cuts a long name, which would push other columns out of sight. The tooltip has all of it. @param {string} text */
+export const cut = (text) => h("span", { class: "cut", title: text }, text);
+
 /** Each level has its own shape, so colour is never the only sign. @param {Level} level @param {string} text */
 export const badge = (level, text) => h("span", { class: `badge ${level}` }, text);
 

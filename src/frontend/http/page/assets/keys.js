@@ -27,7 +27,7 @@ function agreement(homes) {
 
 /** @param {string} keyspace @param {string} key @param {string} sort */
 export async function replicasOf(keyspace, key, sort) {
-  /** @type {{partition: number, replicas: Replica[]}} */
+  /** @type {{partition: number, replicas: Replica[], remark: string | null}} */
   let found;
   try {
     found = await (await ask(`data/key?keyspace=${encode(keyspace)}&key=${encode(key)}&sort=${encode(sort)}`)).json();
@@ -38,6 +38,7 @@ export async function replicasOf(keyspace, key, sort) {
   const hidden = found.replicas.length - shown.length;
   const rows = shown.map(({ name, zone, role, version }) => [name, zone, role, version === "?" ? badge("bad", "no answer") : h("code", {}, version)]);
   return [
+    found.remark && h("p", { class: "warn tinted" }, `Note that ${found.remark}.`),
     h("p", {}, agreement(shown.filter((replica) => replica.role === "home"))),
     h("p", {}, h("code", { class: "key" }, key), ` is in partition ${found.partition}.`),
     table("Replicas", ["Node", ["Zone", "wide"], "Role", "Version"], rows),

@@ -1,8 +1,8 @@
-// The table of keyspaces. Those that refuse requests come first.
+// The table of keyspaces. Those that refuse requests come first, and internal ones last.
 
-/** @import { Level, Snapshot, Status } from "./types.js" */
-import { badge, more, table } from "./dom.js";
-import { compareNames, duration, number, percent, size } from "./format.js";
+/** @import { Level, Policy, Snapshot, Status } from "./types.js" */
+import { badge, cut, h, more, table } from "./dom.js";
+import { compareNames, count, duration, number, percent, size } from "./format.js";
 import { LEVELS } from "./nodes.js";
 
 const SHOWN = 25;
@@ -15,27 +15,42 @@ function stateOf(status, { name, unreadable, unwritable, damaged }) {
   return status.restoring.includes(name) ? ["busy", "being restored"] : ["good", "serving"];
 }
 
+/** @param {Policy | undefined} policy */
+const kindOf = (policy) => (policy?.table ? "DynamoDB table" : policy?.internal ? "internal" : policy?.conflicts);
+
+/** One line for the policy, and for a table one each for its TTL and its indexes. @param {Policy | undefined} policy */
+function optionsOf(policy) {
+  const { ttl_attribute, indexes = [] } = policy?.table ?? {};
+  const lines = [
+    [policy?.sloppy && "sloppy", policy?.feed && "feed", policy?.ttl_ms && `ttl ${duration(policy.ttl_ms)}`].filter(Boolean).join(", "),
+    ttl_attribute ? `ttl attribute: ${ttl_attribute}` : "",
+    indexes.length ? `${count(indexes.length, "index", "indexes")}: ${indexes.join(", ")}` : "",
+  ].filter(Boolean);
+  return lines.length ? lines.map((line) => h("div", {}, cut(line))) : "–";
+}
+
 /** @param {Snapshot} data @param {string} filter @param {boolean} showsAll */
 export function keyspaceTable({ status, policies }, filter, showsAll) {
   const backups = new Map(status.backups.map((backup) => [backup.keyspace, `${duration(backup.age_ms)} ago`]));
   const found = status.keyspaces
     .map((keyspace) => ({ name: keyspace.name, stored: keyspace.size, policy: policies[keyspace.name], state: stateOf(status, keyspace) }))
-    .filter(({ name, policy }) => `${name} ${policy?.conflicts}`.toLowerCase().includes(filter))
-    .sort((a, b) => LEVELS.indexOf(a.state[0]) - LEVELS.indexOf(b.state[0]) || compareNames(a.name, b.name));
+    .filter(({ name, policy }) => `${name} ${policy?.conflicts} ${kindOf(policy)}`.toLowerCase().includes(filter))
+    .sort((a, b) => LEVELS.indexOf(a.state[0]) - LEVELS.indexOf(b.state[0])
+      || Number(a.policy?.internal) - Number(b.policy?.internal) || compareNames(a.name, b.name));
   /** @param {string} keyspace */
   const lags = (keyspace) => status.sites.filter((site) => site.keyspace === keyspace)
     .map((site) => `${site.name} ${duration(site.lag_ms)} (incoming ${duration(site.incoming_lag_ms)})`);
   const hasSites = status.sites.length > 0;
   const rows = found.slice(0, showsAll ? Infinity : SHOWN).map(({ name, stored, policy, state }) => [
-    name, badge(...state), policy?.conflicts, policy && `${policy.n} / ${policy.r} / ${policy.w}`,
-    [policy?.sloppy && "sloppy", policy?.feed && "feed", policy?.ttl_ms && `ttl ${duration(policy.ttl_ms)}`].filter(Boolean).join(", ") || "–",
+    cut(name), badge(...state), kindOf(policy), policy && `${policy.n} / ${policy.r} / ${policy.w}`,
+    optionsOf(policy),
     number(stored?.live_rows), number(stored?.dead_rows), stored ? size(stored.live_bytes + stored.dead_bytes) : "–",
-    backups.get(name) ?? "never",
+    backups.get(name) ?? (policy?.internal ? "not needed" : "never"),
     ...hasSites ? [lags(name).join(", ") || "–"] : [],
   ]);
   return [
     table("Keyspaces", [
-      "Keyspace", "State", "Conflicts", ["n / r / w", "number"], "Options",
+      "Keyspace", "State", "Kind", ["n / r / w", "number"], "Options",
       ["Live rows", "number wide"], ["Dead rows", "number wide"], ["Size", "number wide"], ["Last backup", "number"], ...hasSites ? ["Lag of sites"] : [],
     ], rows),
     more("keyspaces", rows.length, found.length),

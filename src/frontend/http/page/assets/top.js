@@ -1,7 +1,7 @@
 // The busiest keys and keyspaces and the slowest requests, from the JSON of `quoral top`.
 
 import { ask, reasonOf } from "./api.js";
-import { badge, h, muted, prose, table } from "./dom.js";
+import { badge, cut, h, muted, prose, table } from "./dom.js";
 import { duration, latency, names, number } from "./format.js";
 
 /** @typedef {{keyspace: string, key?: string, key_b64?: string, sort?: string, sort_b64?: string, key_hidden?: boolean}} Keyed */
@@ -37,7 +37,7 @@ function slowRow(slow) {
   return [
     h("b", {}, latency(slow.took_us)), slow.culprit ?? "–",
     [`${slow.verb} at ${slow.node} `, slow.outcome !== "ok" && badge("bad", slow.outcome.replaceAll("_", " "))],
-    slow.keyspace, keyCell(slow), latency(slow.queue_us || null), latency(slow.disk_us || null),
+    cut(slow.keyspace), keyCell(slow), latency(slow.queue_us || null), latency(slow.disk_us || null),
     [...slow.replicas.map(waited), slow.forwarded_to.length > 0 && "forwarded to ", ...slow.forwarded_to.map(waited)],
     duration(slow.ago_ms),
   ];
@@ -58,7 +58,7 @@ export async function busiest() {
     return [h("p", { class: "warn tinted" }, prose(reasonOf(error)))];
   }
   /** @param {Busy} row */
-  const rates = (row) => [row.keyspace, number(row.reads_per_second), number(row.writes_per_second)];
+  const rates = (row) => [cut(row.keyspace), number(row.reads_per_second), number(row.writes_per_second)];
   /** @type {Parameters<typeof table>[1]} */
   const columns = ["Keyspace", ["Reads/s", "number"], ["Writes/s", "number"]];
   return [

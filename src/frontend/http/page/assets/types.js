@@ -73,7 +73,10 @@
 /** @typedef {{disk: {size: number, free: number} | null, requests: Point | null, jobs: Job[]}} Details */
 /** @typedef {{work: string, state: string, done: number, left: number, unit: string, reason: string, backlog_ms?: number | null}} Job */
 /** @typedef {Record<"live_rows" | "dead_rows" | "live_bytes" | "dead_bytes", number>} Size */
-/** @typedef {{conflicts: string, n: number, r: number, w: number, sloppy: boolean, ttl_ms: number | null, feed: boolean}} Policy */
+/**
+ * @typedef {{conflicts: string, n: number, r: number, w: number, sloppy: boolean, ttl_ms: number | null, feed: boolean,
+ *   internal: boolean, table: {ttl_attribute: string | null, indexes: string[]} | null}} Policy
+ */
 
 /**
  * Rates are per second. Latencies are in microseconds, and null without requests.
