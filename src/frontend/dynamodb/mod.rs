@@ -22,6 +22,7 @@ mod items;
 pub mod operations;
 mod port;
 mod search;
+mod shape;
 mod signature;
 mod tables;
 

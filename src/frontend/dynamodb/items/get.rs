@@ -6,15 +6,16 @@ use bytes::Bytes;
 
 use crate::api::GetRequest;
 use crate::api::valid::Valid;
+use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::{HASH_KEY_BYTES, KEY_NAME_BYTES};
-use crate::dynamodb::path::Projection;
 use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::{Answer, CapacityDetail, read_units};
 use crate::frontend::dynamodb::call::{Call, KnownTable, parsing};
 use crate::frontend::dynamodb::error::ApiError;
 use crate::frontend::dynamodb::expression::{Expressions, Kind};
 use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::frontend::dynamodb::shape::Shape;
 use crate::types::limits::TIMEOUT_DEFAULT;
 
 /// The start key of an index has four attributes, and no key has more.
@@ -28,9 +29,11 @@ pub struct GetItem {
 
 /// What a batch says once for all keys of a table.
 pub struct GetOptions {
-    projection: Option<Arc<Projection>>,
-    is_consistent: bool,
-    capacity: Option<CapacityDetail>,
+    pub shape: Option<Arc<Shape>>,
+    /// An item that fails it counts as missing. Only a statement can have one.
+    pub filter: Option<Arc<Condition>>,
+    pub is_consistent: bool,
+    pub capacity: Option<CapacityDetail>,
 }
 
 pub struct Found {
@@ -72,8 +75,9 @@ impl GetOptions {
         fields: &mut Fields<'_>,
         capacity: Option<CapacityDetail>,
     ) -> Result<GetOptions, BadInput> {
-        let projection = Expressions::read(fields, &[Kind::Projection])?.projection.map(Arc::new);
-        Ok(GetOptions { projection, is_consistent: true, capacity })
+        let projection = Expressions::read(fields, &[Kind::Projection])?.projection;
+        let shape = projection.map(Shape::Projection).map(Arc::new);
+        Ok(GetOptions { shape, filter: None, is_consistent: true, capacity })
     }
 
     pub async fn get(
@@ -90,14 +94,21 @@ impl GetOptions {
     pub async fn project(&self, stored: Option<Bytes>) -> Result<Found, ApiError> {
         let is_consistent = self.is_consistent;
         let stored = match stored {
-            Some(stored) if self.projection.is_some() || self.capacity.is_some() => stored,
+            Some(stored) if self.shape.is_some() || self.filter.is_some() || self.capacity.is_some() => {
+                stored
+            }
             json => return Ok(Found { json, units: read_units(0, is_consistent) }),
         };
-        let projection = self.projection.clone();
-        parsing(stored.len(), move || {
+        let shape = self.shape.clone();
+        let filter = self.filter.clone();
+        let cost_factor = filter.as_deref().map_or(1, Condition::cost_factor);
+        parsing(cost_factor * stored.len(), move || {
             let item = Item::from_json(&stored)?;
-            let json = projection.map_or(stored, |projection| projection.of(&item).to_json());
-            Ok(Found { json: Some(json), units: read_units(item.size(), is_consistent) })
+            let units = read_units(item.size(), is_consistent);
+            if filter.is_some_and(|filter| !filter.holds(&item)) {
+                return Ok(Found { json: None, units });
+            }
+            Ok(Found { json: Some(shape.map_or(stored, |shape| shape.of(&item).to_json())), units })
         })
         .await
     }

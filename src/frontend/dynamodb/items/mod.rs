@@ -1,6 +1,6 @@
 //! The operations that name their items by key.
 
-mod batch;
+pub mod batch;
 pub mod batch_get;
 pub mod batch_write;
 pub mod get;

@@ -12,14 +12,14 @@ use crate::frontend::dynamodb::fields::{Field, Fields};
 use crate::types::limits::{TIMEOUT_DEFAULT, TRANSACTION_KEYS};
 
 pub struct TransactGet {
-    gets: Vec<Get>,
-    capacity: Option<CapacityDetail>,
+    pub gets: Vec<Get>,
+    pub capacity: Option<CapacityDetail>,
 }
 
-struct Get {
-    table: String,
-    key: Item,
-    options: GetOptions,
+pub struct Get {
+    pub table: String,
+    pub key: Item,
+    pub options: GetOptions,
 }
 
 impl Get {

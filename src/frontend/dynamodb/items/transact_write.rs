@@ -22,25 +22,40 @@ use crate::types::limits::{BATCH_BYTES, TIMEOUT_DEFAULT, TRANSACTION_KEYS};
 use crate::version::cas::command::Mutation;
 
 pub struct TransactWrite {
-    entries: Vec<Entry>,
-    request_id: Option<RequestId>,
-    capacity: Option<CapacityDetail>,
-    wants_collections: bool,
+    pub entries: Vec<Entry>,
+    pub request_id: Option<RequestId>,
+    pub capacity: Option<CapacityDetail>,
+    pub wants_collections: bool,
 }
 
-struct Entry {
-    table: String,
-    intent: Intent,
-    condition: Option<Condition>,
-    item_on_failure: bool,
+pub struct Entry {
+    pub table: String,
+    pub intent: Intent,
+    pub condition: Option<Condition>,
+    pub item_on_failure: bool,
 }
 
 /// What the entries so far have used, in bytes.
 #[derive(Default)]
-struct Size {
-    items: usize,
+pub struct Size {
+    pub items: usize,
     /// The memory of the parsed expressions.
-    expressions: usize,
+    pub expressions: usize,
+}
+
+impl Size {
+    pub fn check(&self) -> Result<(), BadInput> {
+        if self.items > TRANSACTION_BYTES || self.expressions > BATCH_BYTES {
+            return Err(BadInput::new("Transaction request cannot be larger than 4 MB"));
+        }
+        Ok(())
+    }
+}
+
+/// Takes the parameter `ClientRequestToken`.
+pub fn read_token(fields: &mut Fields<'_>) -> Result<Option<RequestId>, BadInput> {
+    let token = fields.optional("ClientRequestToken", |field| field.short_text(TOKEN_CHARS))?;
+    Ok(token.map(|token| RequestId(u128::from_be_bytes(hash::of(token.as_bytes())))))
 }
 
 impl Entry {
@@ -53,9 +68,7 @@ impl Entry {
             return Err(BadInput::new("TransactItems can only contain one of Check, Put, Update or Delete"));
         };
         let entry = field.object(|fields| Entry::of_verb(verb, fields, size))?;
-        if size.items > TRANSACTION_BYTES || size.expressions > BATCH_BYTES {
-            return Err(BadInput::new("Transaction request cannot be larger than 4 MB"));
-        }
+        size.check()?;
         Ok(entry)
     }
 
@@ -112,13 +125,13 @@ fn reason(result: ActionResult) -> Reason {
 impl TransactWrite {
     pub fn read(fields: &mut Fields<'_>) -> Result<TransactWrite, BadInput> {
         let [capacity, collections] = fields.choices([CapacityDetail::PARAMETER, COLLECTION_METRICS])?;
-        let token = fields.optional("ClientRequestToken", |field| field.short_text(TOKEN_CHARS))?;
+        let request_id = read_token(fields)?;
         let mut size = Size::default();
         Ok(TransactWrite {
             entries: fields
                 .required("TransactItems")?
                 .list(1..=TRANSACTION_KEYS, |field| Entry::read(field, &mut size))?,
-            request_id: token.map(|token| RequestId(u128::from_be_bytes(hash::of(token.as_bytes())))),
+            request_id,
             capacity: CapacityDetail::of(capacity),
             wants_collections: collections == Some("SIZE"),
         })

@@ -60,7 +60,7 @@ struct Options {
 }
 
 pub struct Written {
-    attributes: Option<Bytes>,
+    pub attributes: Option<Bytes>,
     pub units: f64,
 }
 

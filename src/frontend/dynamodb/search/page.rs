@@ -13,7 +13,7 @@ use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail, read_units};
 
 pub struct Page {
-    search: Search,
+    pub(super) search: Search,
     table: Arc<Table>,
     index: Option<TableIndex>,
     items: Array,
@@ -22,6 +22,8 @@ pub struct Page {
     scanned_bytes: usize,
     /// The key attributes of the last item that was read.
     last_key: Option<Item>,
+    /// As at Amazon, a full page says so without having looked.
+    pub(super) may_have_more: bool,
 }
 
 impl Page {
@@ -36,6 +38,7 @@ impl Page {
             scanned: 0,
             scanned_bytes: 0,
             last_key: None,
+            may_have_more: false,
         })
     }
 
@@ -107,11 +110,21 @@ impl Page {
         consumed
     }
 
-    /// As at Amazon, a full page says that it `may_have_more` without having looked.
-    pub fn into_answer(self, may_have_more: bool) -> Answer {
+    /// The members `Count` and `ScannedCount`.
+    pub fn counts(&self) -> Answer {
         let mut answer = Answer::of("Count", self.count);
         answer.add("ScannedCount", self.scanned);
-        if may_have_more && let Some(key) = &self.last_key {
+        answer
+    }
+
+    /// The key behind which the next page begins, if there may be one.
+    pub fn cursor(&self) -> Option<&Item> {
+        if self.may_have_more { self.last_key.as_ref() } else { None }
+    }
+
+    /// Adds the items, the cursor and the capacity to `answer`.
+    pub fn complete(self, mut answer: Answer) -> Answer {
+        if let Some(key) = self.cursor() {
             answer.add_json("LastEvaluatedKey", &key.to_json());
         }
         if let Some(detail) = self.search.capacity {

@@ -12,20 +12,21 @@ use crate::frontend::dynamodb::answer::CapacityDetail;
 use crate::frontend::dynamodb::expression::{Expressions, Kind};
 use crate::frontend::dynamodb::fields::{Field, Fields, violation};
 use crate::frontend::dynamodb::items::get::read_key;
+use crate::frontend::dynamodb::shape::Shape;
 
 const SEGMENTS_MAX: i64 = 1_000_000;
 
 pub struct Search {
-    pub(super) table: String,
-    pub(super) index: Option<String>,
-    pub(super) extent: Extent,
-    pub(super) start: Option<Item>,
-    pub(super) filter: Option<Condition>,
-    pub(super) select: Select,
+    pub table: String,
+    pub index: Option<String>,
+    pub extent: Extent,
+    pub start: Option<Item>,
+    pub filter: Option<Condition>,
+    pub select: Select,
     /// How many items are read, before the filter.
-    pub(super) limit: u64,
-    pub(super) is_consistent: bool,
-    pub(super) capacity: Option<CapacityDetail>,
+    pub limit: u64,
+    pub is_consistent: bool,
+    pub capacity: Option<CapacityDetail>,
 }
 
 pub enum Extent {
@@ -44,17 +45,19 @@ pub enum Select {
     All,
     /// The attributes that the index projects.
     Projected,
-    Paths(Projection),
+    Paths(Shape),
     Count,
 }
 
 impl Segment {
+    pub const WHOLE: Segment = Segment { number: 0, total: 1 };
+
     fn read(fields: &mut Fields<'_>) -> Result<Segment, BadInput> {
         let number = fields.optional("Segment", |field| field.integer(0..=SEGMENTS_MAX - 1))?;
         let total = fields.optional("TotalSegments", |field| field.integer(1..=SEGMENTS_MAX))?;
         let missing = "parameter is required but was not present in the request when";
         Err(BadInput::new(match (number, total) {
-            (None, None) => return Ok(Segment { number: 0, total: 1 }),
+            (None, None) => return Ok(Segment::WHOLE),
             (Some(number), Some(total)) if number < total => {
                 return Ok(Segment { number: number as u64, total: total as u64 });
             }
@@ -77,7 +80,9 @@ impl Select {
     fn of(choice: Option<&str>, projection: Option<Projection>, has_index: bool) -> Result<Select, BadInput> {
         let paths = "the AttributesToGet or ProjectionExpression";
         match (choice, projection) {
-            (None | Some("SPECIFIC_ATTRIBUTES"), Some(projection)) => Ok(Select::Paths(projection)),
+            (None | Some("SPECIFIC_ATTRIBUTES"), Some(projection)) => {
+                Ok(Select::Paths(Shape::Projection(projection)))
+            }
             (Some(other), Some(_)) => {
                 Err(BadInput::new(format!("Cannot specify {paths} when choosing to get {other}")))
             }
