@@ -142,8 +142,6 @@ def test_an_unknown_parameter_is_not_ignored(cluster, table):
 @pytest.mark.parametrize(
     "method",
     [
-        "execute_statement",
-        "execute_transaction",
         "create_backup",
         "update_continuous_backups",
         "export_table_to_point_in_time",

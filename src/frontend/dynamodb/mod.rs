@@ -4,11 +4,11 @@
 //! 1. `port` reads it, and `signature` finds out who has sent it.
 //! 2. [`operations`] parses the body without looking at the cluster. `fields` reads the JSON, and [`expression`] the expressions.
 //! 3. `items`, `search` or `tables` checks it against the schema of its table, and makes requests of `api`. So rights, admission,
-//!    metrics, `top` and the audit log are those of gRPC.
+//!    metrics, `top` and the audit log are those of gRPC. [`partiql`] translates statements into these operations.
 //!
 //! Rules:
 //! 1. A parameter or an operation that is not supported is refused by name. None is accepted and then ignored.
-//! 2. A request with any bad part changes nothing, also if it is a batch.
+//! 2. A request with any bad part changes nothing, also if it is a batch. Only in `BatchExecuteStatement` does a statement fail alone.
 //! 3. A node fetches the newest cluster map before it says that a table is missing. So all nodes know a table that one has reported.
 //! 4. A request never reaches a later table with the same name. Writes carry the id of their table, and reads check it afterwards.
 //! 5. A node keeps no state between the pages of a query or a scan. Any node computes the position from `LastEvaluatedKey`.
@@ -20,6 +20,7 @@ pub mod expression;
 pub mod fields;
 mod items;
 pub mod operations;
+pub mod partiql;
 mod port;
 mod search;
 mod shape;

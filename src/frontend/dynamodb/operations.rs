@@ -10,6 +10,7 @@ use super::items::get::GetItem;
 use super::items::transact_get::TransactGet;
 use super::items::transact_write::TransactWrite;
 use super::items::write::WriteItem;
+use super::partiql::{BatchExecute, Execute, ExecuteTransaction};
 use super::search::Search;
 use super::tables::create::CreateTable;
 use super::tables::list::ListTables;
@@ -27,7 +28,11 @@ type Running = BoxFuture<'static, Result<Answer, ApiError>>;
 type Read = fn(&mut Fields<'_>) -> Result<Request, BadInput>;
 
 /// A request that is valid as far as can be told without its table.
-pub struct Request(Box<dyn FnOnce(Call) -> Running + Send>);
+pub struct Request {
+    run: Box<dyn FnOnce(Call) -> Running + Send>,
+    /// Set if it has statements, and they only read. The operation does not tell that.
+    pub(super) reads: Option<Reads>,
+}
 
 pub struct Operation {
     pub name: &'static str,
@@ -53,10 +58,23 @@ where
     F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
 {
     let parameters = parsed?;
-    Ok(Request(Box::new(move |call| Box::pin(run(parameters, call)))))
+    Ok(Request { run: Box::new(move |call| Box::pin(run(parameters, call))), reads: None })
 }
 
-pub static OPERATIONS: [Operation; 23] = [
+/// Does the same as [`request`] for an operation of PartiQL.
+fn statements<T: Send + 'static, F>(
+    parsed: Result<T, BadInput>,
+    reads: fn(&T) -> Option<Reads>,
+    run: fn(T, Call) -> F,
+) -> Result<Request, BadInput>
+where
+    F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+{
+    let reads = parsed.as_ref().ok().and_then(reads);
+    Ok(Request { reads, ..request(parsed, run)? })
+}
+
+pub static OPERATIONS: [Operation; 26] = [
     reading("GetItem", Reads::Get, |fields| request(GetItem::read(fields), GetItem::run)),
     operation("PutItem", |fields| request(WriteItem::put(fields), WriteItem::run)),
     operation("UpdateItem", |fields| request(WriteItem::update(fields), WriteItem::run)),
@@ -67,6 +85,13 @@ pub static OPERATIONS: [Operation; 23] = [
     operation("BatchWriteItem", |fields| request(BatchWrite::read(fields), BatchWrite::run)),
     reading("TransactGetItems", Reads::Batch, |fields| request(TransactGet::read(fields), TransactGet::run)),
     operation("TransactWriteItems", |fields| request(TransactWrite::read(fields), TransactWrite::run)),
+    operation("ExecuteStatement", |fields| statements(Execute::read(fields), Execute::reads, Execute::run)),
+    operation("BatchExecuteStatement", |fields| {
+        statements(BatchExecute::read(fields), BatchExecute::reads, BatchExecute::run)
+    }),
+    operation("ExecuteTransaction", |fields| {
+        statements(ExecuteTransaction::read(fields), ExecuteTransaction::reads, ExecuteTransaction::run)
+    }),
     operation("CreateTable", |fields| request(CreateTable::read(fields), CreateTable::run)),
     operation("DescribeTable", |fields| request(fields.table_name(), description::describe)),
     operation("UpdateTable", |fields| request(UpdateTable::read(fields), UpdateTable::run)),
@@ -83,8 +108,7 @@ pub static OPERATIONS: [Operation; 23] = [
 ];
 
 /// What to use in place of the operations that are left out, by a word in their names. The first match counts.
-const ADVICE: [(&[&str], &str); 7] = [
-    (&["Execute"], "PartiQL is left out; use GetItem, Query, PutItem and the other operations on items"),
+const ADVICE: [(&[&str], &str); 6] = [
     (&["Stream"], "`quoral watch` shows the changes of a table"),
     (&["Backup", "Restore"], "use `quoral backup`"),
     (&["Export", "Import"], "use `quoral dump` and `quoral load --dynamodb`"),
@@ -114,6 +138,6 @@ impl Operation {
 
 impl Request {
     pub(super) fn run(self, call: Call) -> Running {
-        self.0(call)
+        (self.run)(call)
     }
 }

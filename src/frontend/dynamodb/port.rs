@@ -135,9 +135,16 @@ impl Port {
         if self.node.is_starting() {
             return Err(ErrorType::ServiceUnavailable.with("This node is starting"));
         }
-        let admitted = self.admission.enter(client, operation.reads).ok_or_else(overloaded)?;
-        let running = parsing(json.len(), move || operation.parse(&json)).await?.run(call);
-        if operation.reads.is_some() {
+        let mut admitted = self.admission.enter(client, operation.reads).ok_or_else(overloaded)?;
+        let request = parsing(json.len(), move || operation.parse(&json)).await?;
+        let reads = operation.reads.or(request.reads);
+        if reads != operation.reads {
+            // Only now is it known that room for the answer must be reserved.
+            drop(admitted);
+            admitted = self.admission.enter(client, reads).ok_or_else(overloaded)?;
+        }
+        let running = request.run(call);
+        if reads.is_some() {
             let json = running.await?.close();
             let held = hold_parts(&*self.node, Some(&admitted), json.len())?;
             return Ok(self.respond(json, held));

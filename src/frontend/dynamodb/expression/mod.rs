@@ -7,8 +7,11 @@ mod parser;
 mod placeholders;
 mod update;
 
+pub(super) use self::condition::checked;
 use self::parser::Parser;
+pub(super) use self::placeholders::Room;
 use self::placeholders::{NAMES, Placeholders, VALUES};
+pub(super) use self::update::call;
 use super::fields::{Field, Fields};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;

@@ -34,6 +34,12 @@ fn weight(value: &Value) -> usize {
     value.size().max(json.len() / JSON_PER_BYTE)
 }
 
+impl Default for Room {
+    fn default() -> Room {
+        Room(OPERAND_BYTES)
+    }
+}
+
 impl Room {
     fn take(&mut self, bytes: usize) -> Result<(), BadInput> {
         let too_large = || {
@@ -92,7 +98,7 @@ fn definitions<'a>(
 
 impl Placeholders {
     pub fn read(fields: &mut Fields<'_>) -> Result<Placeholders, BadInput> {
-        let mut for_definitions = Room(OPERAND_BYTES);
+        let mut for_definitions = Room::default();
         let mut names = BTreeMap::new();
         for (key, field) in definitions(fields, NAMES, '#')? {
             names.insert(key, for_definitions.name(field.text()?)?);
@@ -108,7 +114,7 @@ impl Placeholders {
             values.insert(key, weighed);
         }
         let unused = names.keys().chain(values.keys()).cloned().collect();
-        Ok(Placeholders { names, values, unused, room: Room(OPERAND_BYTES) })
+        Ok(Placeholders { names, values, unused, room: Room::default() })
     }
 
     pub fn name(&mut self, key: &str) -> Result<String, BadInput> {

@@ -76,7 +76,7 @@ fn operand(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput>
     Ok(terms)
 }
 
-fn call(name: &str, operands: [Vec<Term>; 2]) -> Result<Vec<Term>, BadInput> {
+pub fn call(name: &str, operands: [Vec<Term>; 2]) -> Result<Vec<Term>, BadInput> {
     let (function, operand_type) = match name {
         "+" => (Function::Plus, Some("N")),
         "-" => (Function::Minus, Some("N")),

@@ -16,7 +16,7 @@ use crate::types::limits::TIMEOUT_DEFAULT;
 
 const OPERATION: &str = "BatchGetItem";
 /// When the answer reaches its size limit, at most this many items have been read for nothing.
-const GETS_AT_ONCE: usize = 25;
+pub const GETS_AT_ONCE: usize = 25;
 
 pub struct BatchGet {
     parts: Vec<TablePart<Gets>>,

@@ -33,6 +33,8 @@ pub struct Entry {
     pub intent: Intent,
     pub condition: Option<Condition>,
     pub item_on_failure: bool,
+    /// Whether it is an `INSERT` of PartiQL, whose failed condition has a reason of its own.
+    pub is_insert: bool,
 }
 
 /// What the entries so far have used, in bytes.
@@ -99,7 +101,13 @@ impl Entry {
             _ if condition.is_none() => return Err(fields.missing("ConditionExpression")),
             _ => Intent::Check { key: read_key(fields.required("Key")?)? },
         };
-        Ok(Entry { table, intent, condition, item_on_failure: on_failure == Some("ALL_OLD") })
+        Ok(Entry {
+            table,
+            intent,
+            condition,
+            item_on_failure: on_failure == Some("ALL_OLD"),
+            is_insert: false,
+        })
     }
 
     fn action(self, table: &KnownTable, capacity: bool) -> Result<Action, BadInput> {
@@ -111,10 +119,11 @@ impl Entry {
     }
 }
 
-fn reason(result: ActionResult) -> Reason {
+fn reason(result: ActionResult, is_insert: bool) -> Reason {
     match decoded(result.reply) {
         _ if result.is_unjudged => Reason::Conflict,
         _ if !result.has_failed => Reason::None,
+        Some(ItemReply::ConditionFailed(_)) if is_insert => Reason::DuplicateItem,
         Some(ItemReply::ConditionFailed(item)) => Reason::ConditionFailed(item),
         Some(ItemReply::Refused(why)) => Reason::Invalid(why),
         // The receipt of a repeated hold does not say why it has failed. Nothing was applied, and a client may try again.
@@ -141,6 +150,7 @@ impl TransactWrite {
         let mut collections: BTreeMap<String, Array> = BTreeMap::new();
         let mut tables = Vec::new();
         let mut actions = Vec::new();
+        let inserts = Vec::from_iter(self.entries.iter().map(|entry| entry.is_insert));
         for entry in self.entries {
             let table = call.table(&entry.table).await?;
             if self.wants_collections
@@ -162,7 +172,9 @@ impl TransactWrite {
         let done = call.node.transact(&call.caller, request.validate(call.node.value_limit())?).await;
         let done = done.map_err(|failure| transaction::error_of(failure, tables.len()))?;
         if !done.applied {
-            return Err(transaction::cancelled(&Vec::from_iter(done.results.into_iter().map(reason))));
+            let reasons =
+                done.results.into_iter().zip(inserts).map(|(result, is_insert)| reason(result, is_insert));
+            return Err(transaction::cancelled(&Vec::from_iter(reasons)));
         }
 
         let mut answer = Answer::default();
@@ -192,7 +204,10 @@ mod tests {
 
     #[test]
     fn only_a_condition_that_was_judged_has_the_reason_none() {
-        assert!(matches!(reason(ActionResult::default()), Reason::None));
-        assert!(matches!(reason(ActionResult { is_unjudged: true, ..Default::default() }), Reason::Conflict));
+        assert!(matches!(reason(ActionResult::default(), false), Reason::None));
+        assert!(matches!(
+            reason(ActionResult { is_unjudged: true, ..Default::default() }, false),
+            Reason::Conflict
+        ));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::write::CONDITION_FAILED;
+use super::write::{CONDITION_FAILED, DUPLICATE_ITEM};
 use crate::api::transaction::{self, NamedKey};
 use crate::dynamodb::error::BadInput;
 use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
@@ -18,6 +18,7 @@ pub enum Reason {
     None,
     /// With the JSON of the item, if the client has asked for it.
     ConditionFailed(Option<Bytes>),
+    DuplicateItem,
     Invalid(String),
     Conflict,
 }
@@ -30,6 +31,7 @@ pub fn cancelled(reasons: &[Reason]) -> ApiError {
         let (code, message) = match reason {
             Reason::None => ("None", None),
             Reason::ConditionFailed(_) => ("ConditionalCheckFailed", Some(CONDITION_FAILED)),
+            Reason::DuplicateItem => ("DuplicateItem", Some(DUPLICATE_ITEM)),
             Reason::Invalid(why) => ("ValidationError", Some(why.as_str())),
             Reason::Conflict => ("TransactionConflict", Some("Transaction is ongoing for the item")),
         };

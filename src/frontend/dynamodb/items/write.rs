@@ -25,6 +25,7 @@ use crate::version::cas::program_reply::ProgramReply;
 pub const COLLECTION_METRICS: (&str, &[&str]) = ("ReturnItemCollectionMetrics", &["SIZE", "NONE"]);
 pub const ON_FAILURE: (&str, &[&str]) = ("ReturnValuesOnConditionCheckFailure", &["ALL_OLD", "NONE"]);
 pub const CONDITION_FAILED: &str = "The conditional request failed";
+pub const DUPLICATE_ITEM: &str = "Duplicate primary key exists in table";
 
 /// A write that was not yet checked against the schema of its table.
 pub enum Intent {

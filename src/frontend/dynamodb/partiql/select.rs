@@ -1,0 +1,217 @@
+//! Runs a `SELECT`: page by page in `ExecuteStatement`, and as the get of one item in a batch or a transaction.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::StreamExt as _;
+
+use super::plan::{Plan, check_order, single_key};
+use super::statement::Select;
+use crate::dynamodb::condition::Condition;
+use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::keys::{KeySchema, check_exactly};
+use crate::dynamodb::limits::PAGE_BYTES;
+use crate::dynamodb::table::{Table, TableIndex};
+use crate::dynamodb::value::Item;
+use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
+use crate::frontend::dynamodb::call::{Call, KnownTable};
+use crate::frontend::dynamodb::error::ApiError;
+use crate::frontend::dynamodb::items::batch_get::GETS_AT_ONCE;
+use crate::frontend::dynamodb::items::get::{self, GetOptions};
+use crate::frontend::dynamodb::search::{self, Extent, Search, Segment};
+use crate::frontend::dynamodb::shape::Shape;
+use crate::types::hash;
+
+/// A `NextToken` begins with so many bytes of the hash of its statement.
+const FINGERPRINT_BYTES: usize = 8;
+
+/// The parameters of `ExecuteStatement` that concern a page.
+pub struct Paging {
+    pub text: String,
+    /// The key in the `NextToken`.
+    pub start: Option<Item>,
+    /// How many items are read, before the filter.
+    pub limit: u64,
+    pub is_consistent: bool,
+    pub capacity: Option<CapacityDetail>,
+}
+
+fn foreign_token() -> BadInput {
+    BadInput::new("NextToken does not match request")
+}
+
+fn token(text: &str, key: &Item) -> String {
+    STANDARD.encode([&hash::of::<FINGERPRINT_BYTES>(text.as_bytes())[..], &key.to_json()[..]].concat())
+}
+
+/// The key in a token that was made for the statement with this text.
+pub fn key_in(token: &str, text: &str) -> Result<Item, BadInput> {
+    let invalid = || BadInput::new("Invalid NextToken");
+    let bytes = STANDARD.decode(token).map_err(|_| invalid())?;
+    let (fingerprint, json) = bytes.split_first_chunk::<FINGERPRINT_BYTES>().ok_or_else(invalid)?;
+    let key = Item::from_json(json).map_err(|_| invalid())?;
+    if *fingerprint == hash::of::<FINGERPRINT_BYTES>(text.as_bytes()) {
+        Ok(key)
+    } else {
+        Err(foreign_token())
+    }
+}
+
+/// Those of the `used` attributes that an index lacks, as an error lists them.
+fn unprojected<'a>(used: impl Iterator<Item = &'a str>, table: &Table, index: &TableIndex) -> Option<String> {
+    let others = index.projected.as_ref()?;
+    let projected = || table.key.names().chain(index.key.names()).chain(others.iter().map(String::as_str));
+    let lacking = Vec::from_iter(used.filter(|name| projected().all(|known| known != *name)));
+    if lacking.is_empty() { None } else { Some(format!("[{}]", echo(&lacking.join(", ")))) }
+}
+
+impl Select {
+    /// The key and the options of a get. `None` unless the statement names one item of the table.
+    pub(super) fn into_get(
+        self,
+        schema: &KeySchema,
+        is_consistent: bool,
+        capacity: Option<CapacityDetail>,
+    ) -> Result<Option<(Item, GetOptions)>, BadInput> {
+        let (Some(clause), None) = (&self.clause, &self.index) else { return Ok(None) };
+        let Some(key) = single_key(clause, schema)? else { return Ok(None) };
+        check_order(&self.order, schema)?;
+        let options = self.get_options(std::slice::from_ref(&key), is_consistent, capacity);
+        Ok(Some((key, options)))
+    }
+
+    /// There is no filter if the keys alone meet the clause, because an item need not be parsed then.
+    fn get_options(self, keys: &[Item], is_consistent: bool, capacity: Option<CapacityDetail>) -> GetOptions {
+        let is_met = |clause: &Condition, key: &Item| {
+            clause.attributes().all(|name| key.get(name).is_some()) && clause.holds(key)
+        };
+        let filter = self.clause.filter(|clause| !keys.iter().all(|key| is_met(clause, key))).map(Arc::new);
+        GetOptions { shape: self.columns.map(Shape::Columns).map(Arc::new), filter, is_consistent, capacity }
+    }
+
+    fn check_index(
+        &self,
+        table: &Table,
+        index: &TableIndex,
+        plan: &Plan,
+        paging: &Paging,
+    ) -> Result<(), BadInput> {
+        let name = &index.name;
+        if !index.is_local {
+            if paging.is_consistent {
+                return Err(BadInput::new(
+                    "Strongly consistent read is not supported on Global Secondary Indexes",
+                ));
+            }
+            let columns = self.columns.iter().flatten().map(|(_, path)| path.attribute.as_str());
+            if let Some(names) = unprojected(columns, table, index) {
+                return Err(BadInput::parameter(format!(
+                    "Global secondary index {name} does not project {names}"
+                )));
+            }
+        }
+        if let (Plan::Queries { .. }, Some(clause)) = (plan, &self.clause)
+            && let Some(names) = unprojected(clause.attributes(), table, index)
+        {
+            return Err(BadInput::parameter(format!(
+                "Secondary index {name} does not project one or more filter attributes: {names}"
+            )));
+        }
+        Ok(())
+    }
+
+    fn plan(&self, table: &Table, paging: &Paging) -> Result<Plan, BadInput> {
+        let missing = || BadInput::new("The table does not have the specified index");
+        let index = self.index.as_ref().map(|name| table.index(name).ok_or_else(missing)).transpose()?;
+        let key = index.map_or(&table.key, |index| &index.key);
+        let plan = Plan::of(self.clause.as_ref(), &self.order, key, index.is_some())?;
+        if let Some(index) = index {
+            self.check_index(table, index, &plan, paging)?;
+        }
+        if let Some(start) = &paging.start {
+            check_exactly(table.key.attributes().chain(key.attributes()), start)
+                .map_err(|_| foreign_token())?;
+        }
+        Ok(plan)
+    }
+
+    pub(super) async fn page(self, call: &Call, table: &str, paging: Paging) -> Result<Answer, ApiError> {
+        let mut table = call.table(table).await?;
+        if self.index.as_ref().is_some_and(|name| table.schema.index(name).is_none()) {
+            table = Box::pin(call.newest_table(&table.name)).await?;
+        }
+        let (first, further) = match self.plan(&table.schema, &paging)? {
+            Plan::Gets(keys) => return self.get(keys, call, &table, paging).await,
+            Plan::Scan => (Extent::Scan(Segment::WHOLE), Vec::new()),
+            Plan::Queries { conditions, reverse } => {
+                let is_done =
+                    |condition: &Condition| paging.start.as_ref().is_some_and(|key| !condition.holds(key));
+                let conditions = conditions.into_iter().skip_while(is_done);
+                let mut extents = conditions.map(|condition| Extent::Query { condition, reverse });
+                (extents.next().ok_or_else(foreign_token)?, extents.collect())
+            }
+        };
+        let Paging { text, start, limit, is_consistent, capacity } = paging;
+        let search = Search {
+            table: table.name.clone(),
+            index: self.index,
+            extent: first,
+            start,
+            filter: self.clause,
+            select: self.columns.map(Shape::Columns).map_or(search::Select::Projected, search::Select::Paths),
+            limit,
+            is_consistent,
+            capacity,
+        };
+        let page = search.collect(further, call, &table).await?;
+        let answer =
+            page.cursor().map_or_else(Answer::default, |key| Answer::of("NextToken", token(&text, key)));
+        Ok(page.complete(answer))
+    }
+
+    /// Each key counts against the limit, also if it has no item.
+    async fn get(
+        self,
+        keys: Vec<Item>,
+        call: &Call,
+        table: &KnownTable,
+        paging: Paging,
+    ) -> Result<Answer, ApiError> {
+        let keys = match &paging.start {
+            Some(start) => &keys[1 + keys.iter().position(|key| key == start).ok_or_else(foreign_token)?..],
+            None => &keys[..],
+        };
+        let options = self.get_options(keys, paging.is_consistent, paging.capacity);
+        let mut gets = Vec::with_capacity(keys.len());
+        for key in keys.iter().take(paging.limit.try_into().unwrap_or(usize::MAX)) {
+            gets.push(options.get(call, table, get::request(table, key)?));
+        }
+        let mut running = futures_util::stream::iter(gets).buffered(GETS_AT_ONCE.min(keys.len()).max(1));
+        let mut items = Array::default();
+        let mut units = 0.0;
+        let mut done = 0;
+        while items.bytes() < PAGE_BYTES
+            && let Some(found) = running.next().await
+        {
+            let found = found?;
+            done += 1;
+            units += found.units;
+            if let Some(json) = &found.json {
+                items.push(json);
+            }
+        }
+
+        let mut answer = Answer::default();
+        answer.add_json("Items", &items.close());
+        if done < keys.len() {
+            let last = &keys[done - 1];
+            answer.add("NextToken", token(&paging.text, last));
+            answer.add_json("LastEvaluatedKey", &last.to_json());
+        }
+        if let Some(detail) = paging.capacity {
+            answer.add("ConsumedCapacity", detail.consumed(&table.name, units));
+        }
+        Ok(answer)
+    }
+}
