@@ -103,7 +103,7 @@ fn a_destination_without_room_leaves_all_keys_unchanged() {
             (Bytes::from("b"), after(&format!("{fill} b {full}"))),
         ]);
         let args = words(command);
-        let reply = table::find(&args[0]).unwrap().run(&mut Slots::Several(&mut slots), &args);
+        let reply = table::find(&args[0]).unwrap().run(&mut Slots::several(&mut slots), &args);
         assert!(matches!(reply, Reply::Error(text) if text.starts_with(b"ERR the value would")), "{command}");
         assert!(!slots.values().any(Slot::is_changed), "{command}");
     }

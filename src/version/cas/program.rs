@@ -298,7 +298,8 @@ impl Program {
             let seed = seed.wrapping_add((position as u64) << 32);
             slots.insert(key.clone(), self.slot_of(register, now, seed));
         }
-        match self.replies(&mut Slots::Several(&mut slots), registers.len(), interpreter) {
+        let replies = self.replies(&mut Slots::several(&mut slots), registers.len(), interpreter);
+        match replies {
             Ok(reply) => {
                 let changes = slots.into_iter().filter_map(|(key, slot)| Some((key, slot.into_change()?)));
                 RanOnSeveral { reply: reply.into(), changes: changes.collect() }
