@@ -7,7 +7,6 @@ use crate::net::transport::BoxFuture;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
-use crate::types::limits::TRANSACTION_KEYS;
 use crate::version::cas::command::{Mutation, Precondition};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::version::Register;
@@ -75,11 +74,11 @@ pub struct HeldKeys(pub Commit);
 pub type HeldValues = (Vec<Register>, Option<HeldKeys>);
 
 /// Checks the number of keys. A front end calls this before it spends memory on them.
-pub fn check_count(field: &str, keys: usize) -> Result<(), Invalid> {
+pub fn check_count(field: &str, keys: usize, most: usize) -> Result<(), Invalid> {
     if keys == 0 {
         return Err(Invalid::new(field, "must name at least 1 key"));
     }
-    Invalid::check_max(field, keys, TRANSACTION_KEYS, "keys")
+    Invalid::check_max(field, keys, most, "keys")
 }
 
 /// Says in an error which entry of the list `field` it is about, counted from 0.

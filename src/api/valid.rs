@@ -196,8 +196,17 @@ fn name_keyspace(key: &mut NamedKey) -> Result<(), Invalid> {
 
 impl TransactRequest {
     /// `value_limit` is the largest value that the node accepts, in bytes.
-    pub fn validate(mut self, value_limit: usize) -> Result<Valid<TransactRequest>, Invalid> {
-        transaction::check_count("actions", self.actions.len())?;
+    pub fn validate(self, value_limit: usize) -> Result<Valid<TransactRequest>, Invalid> {
+        self.validate_up_to(limits::TRANSACTION_KEYS, value_limit)
+    }
+
+    /// The same with another limit of keys. For a large transaction the caller must check the cluster's level and the size of the keys.
+    pub fn validate_up_to(
+        mut self,
+        keys: usize,
+        value_limit: usize,
+    ) -> Result<Valid<TransactRequest>, Invalid> {
+        transaction::check_count("actions", self.actions.len(), keys)?;
         for (position, action) in self.actions.iter_mut().enumerate() {
             let checked = name_keyspace(&mut action.target).and_then(|()| action.check(value_limit));
             checked.map_err(|invalid| transaction::in_entry("actions", position, invalid))?;
@@ -209,8 +218,13 @@ impl TransactRequest {
 }
 
 impl TransactGetRequest {
-    pub fn validate(mut self) -> Result<Valid<TransactGetRequest>, Invalid> {
-        transaction::check_count("keys", self.keys.len())?;
+    pub fn validate(self) -> Result<Valid<TransactGetRequest>, Invalid> {
+        self.validate_up_to(limits::TRANSACTION_KEYS)
+    }
+
+    /// See [`TransactRequest::validate_up_to`].
+    pub fn validate_up_to(mut self, keys: usize) -> Result<Valid<TransactGetRequest>, Invalid> {
+        transaction::check_count("keys", self.keys.len(), keys)?;
         for (position, key) in self.keys.iter_mut().enumerate() {
             name_keyspace(key).map_err(|invalid| transaction::in_entry("keys", position, invalid))?;
         }

@@ -93,6 +93,8 @@ pub struct Brings {
     pub quick_votes: bool,
     /// Whether a transaction takes its holds without an open record, and others ban it (`src/quorum/transaction/mod.rs`).
     pub bans: bool,
+    /// Whether there can be large transactions. Older releases would take and release all their keys at once.
+    pub large_transactions: bool,
 }
 
 impl ReleaseLevel {
@@ -148,6 +150,7 @@ impl ReleaseLevel {
             probations: level >= 14,
             quick_votes: level >= 14,
             bans: level >= 14,
+            large_transactions: level >= 14,
         }
     }
 }
@@ -178,6 +181,7 @@ pub enum Feature {
     SigningKeys,
     LongNames,
     Transactions,
+    LargeTransactions,
     WholeBackups,
 }
 
@@ -195,6 +199,7 @@ impl Feature {
         Feature::SigningKeys,
         Feature::LongNames,
         Feature::Transactions,
+        Feature::LargeTransactions,
         Feature::WholeBackups,
     ];
 
@@ -213,6 +218,7 @@ impl Feature {
             Feature::SigningKeys => ("tokens for DynamoDB clients", brings.dynamodb),
             Feature::LongNames => ("names of over 64 characters", brings.dynamodb),
             Feature::Transactions => ("transactions", brings.transactions),
+            Feature::LargeTransactions => ("Redis transactions of over 100 keys", brings.large_transactions),
             Feature::WholeBackups => ("backups with whole transactions", brings.whole_backups),
         }
     }

@@ -24,7 +24,7 @@ fn entries<M, T>(
     messages: Vec<M>,
     read: impl Fn(M) -> Result<T, Invalid>,
 ) -> Result<Vec<T>, Invalid> {
-    check_count(field, messages.len())?;
+    check_count(field, messages.len(), TRANSACTION_KEYS)?;
     let entry = |(position, message)| read(message).map_err(|invalid| in_entry(field, position, invalid));
     messages.into_iter().enumerate().map(entry).collect()
 }

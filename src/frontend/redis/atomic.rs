@@ -23,7 +23,9 @@ use crate::redis::reply::Reply;
 use crate::redis::slot::Stored;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::key::Key;
-use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::types::limits::{
+    LARGE_TRANSACTION_KEYS, LARGE_TRANSACTION_TIMEOUT, TIMEOUT_DEFAULT, TRANSACTION_KEYS,
+};
 use crate::version::cas::command::{Mutation, Precondition};
 use crate::version::cas::program::{Effort, Program, RanOnSeveral};
 use crate::version::cas::version::Register;
@@ -49,17 +51,18 @@ pub fn keys_of<'a>(program: &'a Program, watched: &'a WatchedKeys) -> BTreeSet<&
 /// Returns the encoded reply. There must be at least one key.
 pub async fn run(scope: &Scope, mut program: Program, watched: &WatchedKeys) -> Result<Bytes, Failure> {
     let keys = keys_of(&program, watched);
-    if let Err(refusal) = scope.check_key_count(keys.len()) {
+    if let Err(refusal) = scope.check_keys(&keys) {
         return Ok(refusal.to_bytes(scope.protocol));
     }
     if watched.values().any(|stamp| stamp.get().is_none()) {
         return Ok(WATCH_FAILED.to_bytes(scope.protocol));
     }
+    let timeout = if keys.len() > TRANSACTION_KEYS { LARGE_TRANSACTION_TIMEOUT } else { TIMEOUT_DEFAULT };
     let keys = keys.into_iter().cloned().collect();
     if program.has_script() {
         scripts::resolve(scope, &mut program).await?;
     }
-    let deadline = Instant::now() + TIMEOUT_DEFAULT;
+    let deadline = Instant::now() + timeout;
     AtomicRun { scope, program: program.into(), keys, watched, deadline }.finish().await
 }
 
@@ -161,7 +164,8 @@ impl AtomicRun<'_> {
             return Ok((registers, None));
         }
         let Scope { server, caller, .. } = self.scope;
-        let request = TransactGetRequest { keys, timeout: self.time_left() }.validate()?;
+        let request =
+            TransactGetRequest { keys, timeout: self.time_left() }.validate_up_to(LARGE_TRANSACTION_KEYS)?;
         let (found, held_keys) = if holds {
             server.node.hold_keys(caller, request).await?
         } else {
@@ -201,8 +205,8 @@ impl AtomicRun<'_> {
         let node = &self.scope.server.node;
         let timeout = self.time_left().max(WRITE_TIME_MIN);
         let request = TransactRequest { actions, request_id: None, is_id_final: false, timeout };
-        let done =
-            node.transact_held(&self.scope.caller, request.validate(node.value_limit())?, held_keys).await?;
+        let request = request.validate_up_to(LARGE_TRANSACTION_KEYS, node.value_limit())?;
+        let done = node.transact_held(&self.scope.caller, request, held_keys).await?;
         if done.applied { Ok(()) } else { Err(conflict()) }
     }
 

@@ -1,10 +1,12 @@
 //! Turns Redis programs into the gets and writes of `api`, for one caller and one database.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::creator::KeyspaceCreator;
@@ -19,7 +21,10 @@ use crate::ring::release::Feature;
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::key::Key;
-use crate::types::limits::{TIMEOUT_DEFAULT, TRANSACTION_KEYS};
+use crate::types::limits::{
+    LARGE_TRANSACTION_KEY_BYTES, LARGE_TRANSACTION_KEYS, PARTITION_KEY_BYTES, TIMEOUT_DEFAULT,
+    TRANSACTION_KEYS,
+};
 use crate::types::policy::Conflicts;
 use crate::types::time::{WallMs, WallRange};
 use crate::version::cas::program::{Effort, Framing, Program, Ran, Step};
@@ -29,6 +34,10 @@ use crate::version::record::{Live, Payload};
 
 /// A write with less time than this would often end as "may have been applied".
 pub const WRITE_TIME_MIN: Duration = Duration::from_secs(1);
+/// The least time between two warnings of transactions that are too large.
+const WARN_EVERY: Duration = Duration::from_secs(600);
+const SIZE_ADVICE: &str = "Send fewer keys at a time. If a MULTI block without WATCH need not be atomic, send it as a plain pipeline, or set \
+    redis.loose_transactions = true (see docs/redis.md of Quoral)";
 
 /// What all connections of the port share.
 pub struct Server {
@@ -46,6 +55,8 @@ pub struct Server {
     pub scripts: ScriptCache,
     /// The turns of the programs on several keys, by database and key.
     pub turns: KeyedLock<(usize, Bytes)>,
+    /// When the log last got a warning of a transaction that is too large.
+    pub warned_of_size: Mutex<Option<Instant>>,
 }
 
 /// The settings of a connection when a command arrived. Later commands may change them while it runs.
@@ -140,20 +151,53 @@ impl Scope {
 
     /// Refuses an atomic program with this many different keys, if the cluster can't run it.
     pub fn check_key_count(&self, count: usize) -> Result<(), Reply> {
+        let level = self.server.node.guard().map().level;
         if count > 1
-            && let Err(Invalid { problem, .. }) =
-                self.server.node.guard().map().level.require(Feature::Transactions)
+            && let Err(Invalid { problem, .. }) = level.require(Feature::Transactions)
         {
             return Err(Reply::error(format!(
                 "CROSSSLOT Several keys change atomically in a transaction. The cluster {problem}"
             )));
         }
-        if count > TRANSACTION_KEYS {
-            return Err(Reply::error(format!(
-                "ERR the transaction has {count} different keys, and the limit is {TRANSACTION_KEYS} (see docs/redis.md of Quoral)"
+        let too_many =
+            |limit| format!("the transaction has {count} different keys, and the limit is {limit}");
+        if count > TRANSACTION_KEYS
+            && let Err(Invalid { problem, .. }) = level.require(Feature::LargeTransactions)
+        {
+            return Err(self.refuse_size(&format!("{}. The cluster {problem}", too_many(TRANSACTION_KEYS))));
+        }
+        if count > LARGE_TRANSACTION_KEYS {
+            return Err(self.refuse_size(&too_many(LARGE_TRANSACTION_KEYS)));
+        }
+        Ok(())
+    }
+
+    /// Refuses an atomic program with these keys, if they are too many or too long together.
+    pub fn check_keys(&self, keys: &BTreeSet<&Bytes>) -> Result<(), Reply> {
+        self.check_key_count(keys.len())?;
+        // A longer key reads as absent, and is no part of the transaction.
+        let bytes: usize =
+            keys.iter().map(|key| key.len()).filter(|bytes| *bytes <= PARTITION_KEY_BYTES).sum();
+        if bytes > LARGE_TRANSACTION_KEY_BYTES {
+            return Err(self.refuse_size(&format!(
+                "the keys of the transaction have {bytes} bytes together, and the limit is {LARGE_TRANSACTION_KEY_BYTES}"
             )));
         }
         Ok(())
+    }
+
+    /// The error for a transaction that is too large. It is logged too, because caches such as Keyv hide all errors from their callers.
+    fn refuse_size(&self, problem: &str) -> Reply {
+        let now = Instant::now();
+        let mut warned = self.server.warned_of_size.lock();
+        if warned.is_none_or(|at| at + WARN_EVERY <= now) {
+            *warned = Some(now);
+            tracing::warn!(
+                keyspace = self.keyspace(),
+                "a Redis client was refused: {problem}. {SIZE_ADVICE}"
+            );
+        }
+        Reply::error(format!("ERR {problem}. Nothing was changed. {SIZE_ADVICE}"))
     }
 
     /// The time for a program on values that were read. One may have expired since then. The program must not see that, so its

@@ -302,7 +302,7 @@ impl RedisSession {
         let bytes = open.bytes + bytes + size_of::<Task>();
         if bytes > BATCH_BYTES {
             return Err(Reply::error(format!(
-                "ERR the transaction is over the limit of {BATCH_BYTES} bytes"
+                "ERR the transaction is over the limit of {BATCH_BYTES} bytes. Send fewer commands in one MULTI block"
             )));
         }
         open.bytes = bytes;

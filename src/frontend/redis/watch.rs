@@ -10,6 +10,7 @@ use super::scope::{Scope, error_of};
 use crate::redis::reply::Reply;
 use crate::types::error::Failure;
 use crate::types::key::Key;
+use crate::types::limits::TRANSACTION_WIDTH;
 use crate::version::hlc::Stamp;
 
 /// The reply to `EXEC` after a `WATCH` that was refused, or could not read a key.
@@ -66,16 +67,19 @@ impl Watch {
 
 /// Notes the stamp of each key. A key that is watched already keeps its first one.
 pub async fn read(scope: &Scope, keys: WatchedKeys) -> Result<Reply, Failure> {
-    let mut reads = Vec::new();
-    for (key, watched) in keys {
-        reads.push(read_key(scope, key, watched));
+    let keys = Vec::from_iter(keys);
+    for some in keys.chunks(TRANSACTION_WIDTH) {
+        let mut reads = Vec::new();
+        for (key, watched) in some {
+            reads.push(read_key(scope, key, watched));
+        }
+        try_join_all(reads).await?;
     }
-    try_join_all(reads).await?;
     Ok(Reply::OK)
 }
 
-async fn read_key(scope: &Scope, key: Bytes, watched: Watched) -> Result<(), Failure> {
-    let stamp = scope.get(Key::new(key, Bytes::new())?).await?.stamp;
+async fn read_key(scope: &Scope, key: &Bytes, watched: &Watched) -> Result<(), Failure> {
+    let stamp = scope.get(Key::new(key.clone(), Bytes::new())?).await?.stamp;
     watched.get_or_init(|| stamp);
     Ok(())
 }

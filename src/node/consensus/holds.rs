@@ -19,7 +19,7 @@ use crate::ring::ledger::LEDGER;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
-use crate::types::limits::HOLD_LOOK;
+use crate::types::limits::{HOLD_LOOK, TRANSACTION_WIDTH};
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
 use crate::version::cas::holder::{Holder, Release, RunBy, Token};
@@ -178,8 +178,14 @@ impl Consensus {
                 result?
             }
             Call::Release(keys, release) => {
-                let results = join_all(keys.iter().map(|key| self.release(key, *release, deadline))).await;
-                results.into_iter().collect::<Result<(), Failure>>()?;
+                let mut released: Result<(), Failure> = Ok(());
+                // The greatest keys come first, so that a transaction which waits for a small one then finds the others free.
+                for some in keys.rchunks(TRANSACTION_WIDTH) {
+                    let results =
+                        join_all(some.iter().map(|key| self.release(key, *release, deadline))).await;
+                    released = released.and(results.into_iter().collect());
+                }
+                released?;
                 Some(CallResult::Released)
             }
         };

@@ -163,6 +163,7 @@ pub async fn serve(
             ordered_pipelines: config.ordered_pipelines,
             scripts: Default::default(),
             turns: Default::default(),
+            warned_of_size: Default::default(),
         };
         let (connections, accept) = port.into_channel(ports.tls.clone());
         tasks.spawn("redis connections", accept);

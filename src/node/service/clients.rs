@@ -30,7 +30,7 @@ use crate::telemetry::finished::Verb;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
-use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::types::limits::{BATCH_ANSWER_BYTES, TRANSACTION_WIDTH};
 use crate::types::policy::Durability;
 use crate::types::time::{ClockReading, Mono};
 use crate::version::cas::version::Register;
@@ -114,8 +114,8 @@ impl NodeService {
         let node = &self.coordinator;
         let tracked = node.track_transaction(Verb::Get, &request.keys[0], request.timeout, request.permit());
         let keys = request.keys.len();
-        let admitted =
-            node.admission.admit_many(keys, (keys * node.admission.usual_get()).min(BATCH_ANSWER_BYTES));
+        let bytes = (keys * node.admission.usual_get()).min(BATCH_ANSWER_BYTES);
+        let admitted = node.admission.admit_many(keys.min(TRANSACTION_WIDTH), bytes);
         let result = serve(tracked, entries, admitted, pin!(read(request))).await.result?;
         found(&result).iter().for_each(|register| node.admission.found(register.bytes()));
         Ok(result)
@@ -262,7 +262,8 @@ impl RedisHandler for NodeService {
                 request.timeout,
                 request.permit(),
             );
-            let admitted = node.admission.admit_many(request.actions.len(), request.bytes());
+            let admitted =
+                node.admission.admit_many(request.actions.len().min(TRANSACTION_WIDTH), request.bytes());
             if admitted.is_ok() {
                 node.admission.wait_out_pause(request.timeout_mut()).await;
             }

@@ -14,7 +14,7 @@
 //! 4. **A decision is recorded only if the token has none, and the attempt has no ban.** A repeat tells the recorded one. So the ledger is
 //!    asked before the refusal of a named transaction is told, which its own first attempt may have caused.
 //! 5. **Success is told before the releases, unless a keyspace has a feed.** Reads follow rule 7, and indexes also list the value in a hold.
-//!    But a feed's marks would miss an acknowledged write.
+//!    But a feed's marks would miss an acknowledged write. A large transaction waits too, or its client could send faster than keys are released.
 //! 6. **A commit is purged only after reads have shown each key without its hold.** Otherwise the remaining holds are dropped.
 //!    The purge also waits ten minutes by a monotonic clock. Otherwise a wrong clock lets a repeat apply twice.
 //! 7. **A read that meets a hold reads the record, releases the key if the attempt is decided, and reads the key again.** The value beside
@@ -23,7 +23,7 @@
 //!    ([`is_snapshot`]). If writers keep disturbing it, it takes holds like any other, so that it does not starve.
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
-//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order.
+//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. A large transaction does both in [`rounds`].
 //! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
 //!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
 //! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.
@@ -50,6 +50,7 @@
 //! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
 //! - No message has an age limit that holds without a clock, so nothing but its ban stops a commit that got no answer. A broken link
 //!   leaves at most one such ban for each commit that was under way.
+//! - A large transaction can run out of time if other transactions keep holding keys all over its list, because it must then await each key.
 //! - Rule 8 does not notice a key that is created, deleted and purged between the two reads. A purge takes hours by default, and a request a minute at most.
 
 pub mod bans;
@@ -57,6 +58,7 @@ pub mod finisher;
 pub mod ledger;
 pub mod messages;
 pub mod opening_runner;
+pub mod rounds;
 pub mod runner;
 
 use crate::types::time::WallMs;

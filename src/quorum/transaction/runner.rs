@@ -11,6 +11,7 @@ use std::ops::Range;
 use super::bans::Ban;
 use super::ledger::{Call, CallResult, Entry, Outcomes, Participant, Recorded, State, Swap};
 use super::messages::{Answer, Effect, Event, HoldState, Plan};
+use super::rounds::Rounds;
 use crate::machine::Machine;
 use crate::types::error::Applied;
 use crate::types::time::Mono;
@@ -53,6 +54,7 @@ pub struct Runner {
     /// That of the present attempt, with the decision that it wants to record. It has no bans.
     entry: Entry,
     progress: Progress,
+    rounds: Rounds,
     phase: Phase,
     is_answered: bool,
 }
@@ -61,7 +63,15 @@ impl Runner {
     pub fn new(plan: Plan) -> Runner {
         plan.check();
         let entry = plan.entry.clone();
-        Runner { plan, entry, progress: Progress::default(), phase: Phase::Starting, is_answered: false }
+        let rounds = Rounds::new(entry.keys.len());
+        Runner {
+            plan,
+            entry,
+            progress: Progress::default(),
+            rounds,
+            phase: Phase::Starting,
+            is_answered: false,
+        }
     }
 
     fn run_by(&self) -> RunBy {
@@ -94,7 +104,7 @@ impl Runner {
         }
         let holds = vec![HoldState::Wanted; self.entry.keys.len()];
         self.progress = Progress { holds, ..Progress::default() };
-        self.ask(0..if is_in_order { 1 } else { self.entry.keys.len() }, effects);
+        self.ask(if is_in_order { self.rounds.at(0) } else { self.rounds.widest() }, effects);
     }
 
     fn ask(&mut self, positions: Range<usize>, effects: &mut Vec<Effect>) {
@@ -106,7 +116,7 @@ impl Runner {
         self.phase = Phase::Holding(positions);
     }
 
-    /// Decides the attempt, ends it, or waits for the next key.
+    /// Decides the attempt, ends it, or asks for the next keys.
     fn weigh_holds(&mut self, effects: &mut Vec<Effect>) {
         let Progress { holds, has_amended, .. } = &self.progress;
         let outcomes: Outcomes = holds.iter().map(|hold| hold.outcome()).collect();
@@ -123,7 +133,7 @@ impl Runner {
         match holds.iter().position(|hold| !hold.is_held()) {
             // Rules 10 and 11.
             Some(next) if *has_amended || is_stuck(next) => self.drop_holds(effects),
-            Some(next) => self.ask(next..next + 1, effects),
+            Some(next) => self.ask(self.rounds.at(next), effects),
             None if self.plan.is_amended && !has_amended => {
                 self.phase = Phase::Holding(0..holds.len());
                 self.progress.has_amended = true;
@@ -285,6 +295,9 @@ impl Machine for Runner {
         match (std::mem::replace(&mut self.phase, Phase::Leaving), event) {
             (Phase::Starting, Event::Start) => self.begin(now, self.plan.is_amended, effects),
             (Phase::Holding(positions), Event::Asked(states)) => {
+                if let Some(busy) = states.iter().position(|hold| !hold.is_held()) {
+                    self.rounds.note_busy(positions.start + busy);
+                }
                 self.progress.holds[positions].copy_from_slice(&states);
                 self.weigh_holds(effects);
             }

@@ -34,6 +34,14 @@ pub const ANNEX_LIFE: Duration = Duration::from_secs(10);
 
 /// The most keys in a transaction, as in DynamoDB.
 pub const TRANSACTION_KEYS: usize = 100;
+/// The most keys in a *large* transaction, which only Redis clients can send. Their libraries put whole batches into one.
+pub const LARGE_TRANSACTION_KEYS: usize = 1_000;
+/// The bytes of its keys together. They are all in its record, which each request that meets one of its holds may have to read.
+pub const LARGE_TRANSACTION_KEY_BYTES: usize = 256 << 10;
+/// Its deadline. It takes longer, and may have to wait for others of its size.
+pub const LARGE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How many keys of a transaction are in progress at a time. So a large one fills no queue more than others do.
+pub const TRANSACTION_WIDTH: usize = 100;
 /// A write waits this long at the coordinator of a held key. Then its sender looks whether the holder still runs, and sends it again.
 pub const HOLD_WAIT: Duration = Duration::from_millis(100);
 /// The most writes that wait there. The rest of a version stays free for the release.

@@ -40,4 +40,10 @@ const _: () = assert!(CACHE_BYTES_MIN <= CACHE_BYTES_DEFAULT && CACHE_BYTES_DEFA
 const _: () = assert!(ANNEX_BYTES + BATCH_ANSWER_BYTES + (1 << 20) < ANNEX_MEMORY_BYTES);
 const _: () = assert!(RECORD_BYTES_MAX + ANNEX_MEMORY_BYTES < LINK_BYTES);
 const _: () = assert!(TIMEOUT_DEFAULT.as_secs() < ANNEX_LIFE.as_secs());
+const _: () = assert!(TRANSACTION_KEYS <= TRANSACTION_WIDTH, "a refusal can name all failed conditions");
+const _: () =
+    assert!(TRANSACTION_WIDTH <= REQUESTS_AT_LEAST, "an overloaded node has room for a transaction");
+const _: () =
+    assert!(TRANSACTION_KEYS * (PARTITION_KEY_BYTES + SORT_KEY_BYTES) <= LARGE_TRANSACTION_KEY_BYTES);
+const _: () = assert!(LARGE_TRANSACTION_TIMEOUT.as_secs() <= ANNEX_LIFE.as_secs());
 const _: () = assert!(HOLD_PATIENCE.as_millis() * 3 < TIMEOUT_DEFAULT.as_millis() * 2);

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Resp, start};
+use super::{Resp, WITHIN, start};
+use crate::cluster::eventually;
 
 const INCR_BOTH: &str = "EVAL \"redis.call('incr', KEYS[2]) return redis.call('incr', KEYS[1])\"";
 const INCR_SECOND: &str = "EVAL \"return redis.call('incr', KEYS[2])\"";
@@ -33,11 +34,11 @@ fn several_keys_change_together_or_not_at_all() {
         let script = format!("EVAL \"redis.call('del', 'a', 'b') redis.pcall({call})\" 2 a b");
         client.expect(&script, &format!("-CROSSSLOT The script calls {error}"));
     }
-    let too_many = "-ERR the transaction has 101 different keys, and the limit is 100";
-    assert!(exec(client, &format!("DEL a {}", keys(100))).starts_with(too_many));
-    client.expect(&format!("{INCR_BOTH} 101 {}", keys(101)), too_many);
-    client.expect(&format!("{INCR_SECOND} 101 {}; SUNION {}", keys(101), keys(100)), ":1; -WRONGTYPE");
-    client.expect(&format!("WATCH {}", keys(101)), too_many);
+    let too_many = "-ERR the transaction has 1001 different keys, and the limit is 1000.";
+    assert!(exec(client, &format!("DEL a {}", keys(1_000))).starts_with(too_many));
+    client.expect(&format!("{INCR_BOTH} 1001 {}", keys(1_001)), too_many);
+    client.expect(&format!("{INCR_SECOND} 1001 {}; SUNION {}", keys(1_001), keys(101)), ":1; -WRONGTYPE");
+    client.expect(&format!("WATCH {}", keys(1_001)), too_many);
     assert!(exec(client, "INCR a").starts_with("-EXECABORT"));
     let large: Vec<_> = (0..26).map(|number| format!("SETRANGE k{number} 1000000 x")).collect();
     assert!(exec(client, &large.join("; ")).starts_with("-ERR the new values together are over"));
@@ -50,6 +51,39 @@ fn several_keys_change_together_or_not_at_all() {
     client.expect("GET a; SET a 1; RENAME a b", "-ERR redis.databases; -ERR keyspace; -ERR");
     let log = cluster.nodes[0].log_text();
     assert!(log.contains("redis.databases names \"default\", which is no `cas` keyspace"));
+}
+
+#[test]
+fn a_block_and_a_script_change_a_thousand_keys() {
+    let cluster = start(1, "");
+    let client = &mut Resp::to(&cluster.nodes[0]);
+    let all = keys(1_000);
+    let sets = Vec::from_iter(all.split(' ').map(|key| format!("SET {key} 1 EX 1000")));
+    assert_eq!(exec(client, &sets.join("; ")), format!("*1000{}", " +OK".repeat(1_000)));
+    client.expect(&format!("WATCH {all}; INCR k999"), "+OK; :2");
+    assert_eq!(exec(client, &format!("DEL {all}")), "*-1");
+    let script =
+        "local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('getdel', key) end return sum";
+    assert_eq!(client.ask(&format!("EVAL \"{script}\" 1000 {all}; DBSIZE")), ":1001; :0");
+}
+
+#[test]
+fn a_block_that_is_too_large_changes_nothing_and_both_its_error_and_the_log_say_what_to_do() {
+    let cluster = start(1, "");
+    let client = &mut Resp::to(&cluster.nodes[0]);
+    for (count, length, problem) in
+        [(1_001, 4, "has 1001 different keys"), (300, 1_000, "have 300000 bytes together")]
+    {
+        let sets = Vec::from_iter((0..count).map(|number| format!("SET {number:0length$} 1")));
+        let error = exec(client, &sets.join("; "));
+        assert!(error.starts_with("-ERR") && error.contains(problem), "{error}");
+        assert!(error.contains("fewer keys") && error.contains("redis.loose_transactions = true"), "{error}");
+    }
+    assert_eq!(client.ask("DBSIZE"), ":0");
+    eventually(WITHIN, || {
+        let log = cluster.nodes[0].log_text();
+        if log.contains("a Redis client was refused: the transaction has 1001") { Ok(()) } else { Err(log) }
+    });
 }
 
 #[test]
@@ -66,7 +100,7 @@ fn loose_transactions_take_any_number_of_keys_and_still_obey_watch() {
     let cluster = start(1, "loose_transactions = true");
     let client = &mut Resp::to(&cluster.nodes[0]);
     assert_eq!(exec(client, "MSET a 1 b 2; INCR a; INCR b; INCR a"), "*4 +OK :2 :3 :3");
-    assert_eq!(exec(client, &format!("EXISTS a {}", keys(100))), "*1 :1");
+    assert_eq!(exec(client, &format!("EXISTS a {}", keys(1_000))), "*1 :1");
     client.expect("HSET h f v; EXPIRE h 1000; RENAMENX h a; RENAME h a", ":1; :1; :0; +OK");
     client.expect("HGET a f; EXISTS h; PERSIST a; RENAME h a", "v; :0; :1; -ERR no such key");
     assert_eq!(exec(client, &format!("GET c; {INCR_SECOND} 2 a b")), "*2 $-1 :4");

@@ -52,11 +52,19 @@ async function sessions() {
 }
 
 async function cache() {
-  const keyv = createKeyv(`redis://${host}:${PORT}`);
+  const keyv = createKeyv(`redis://${host}:${PORT}`, { throwOnErrors: true });
   await keyv.setMany([{ key: "tea", value: 1 }, { key: "milk", value: [2], ttl: 600_000 }]);
   assert.deepEqual(await keyv.getMany(["tea", "milk"]), [1, [2]]);
   await keyv.deleteMany(["tea", "sugar"]);
   assert.deepEqual(await keyv.hasMany(["tea", "milk"]), [false, true]);
+  for (const count of [101, 1000]) {
+    const keys = Array.from({ length: count }, (_, number) => `page:${count}:${number}`);
+    await keyv.setMany(keys.map((key) => ({ key, value: key, ttl: 600_000 })));
+    assert.deepEqual(await keyv.getMany(keys), keys);
+    assert.deepEqual(await keyv.hasMany(keys), Array(count).fill(true));
+    await keyv.deleteMany(keys);
+    assert.deepEqual(await keyv.getMany(keys), Array(count).fill(undefined));
+  }
 }
 
 async function main() {

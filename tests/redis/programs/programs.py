@@ -64,6 +64,15 @@ def django_cache(cache: BaseCache) -> None:
     assert cache.get_many(["a", "b", "c"]) == {"a": 2, "b": [2]}
     cache.delete_many(["a", "c"])
     assert not cache.has_key("a")
+    for count in (101, 1000):
+        pages = {f"page:{count}:{number}": number for number in range(count)}
+        cache.set_many(pages, timeout=600)
+        assert cache.get_many(pages) == pages
+        if hasattr(cache, "delete_pattern"):
+            assert cache.delete_pattern("page:*", itersize=1000) == count
+        else:
+            cache.delete_many(pages)
+        assert cache.get_many(pages) == {}
     cache.clear()
     assert cache.get("b") is None
 

@@ -2,6 +2,7 @@
 //!
 //! `found open attempt=1 stamp=5` is a record of the ledger, perhaps with `finished` or `other-request`. The runner's attempts count from 1.
 //! With `at=9` it has a commit stamp, and `bans=1,2` are its bans. `held:7` is a hold that tells the stamp 7.
+//! A runner with `keys=300` also has the keys `k002` to `k299`, and `held*9` stands for nine holds.
 
 use quoral::quorum::transaction::bans::Ban;
 use quoral::quorum::transaction::finisher::{self, Finisher, Goal, MetHold};
@@ -25,8 +26,16 @@ fn number(words: &[&str], name: &str) -> u64 {
     options(words).get(name).map_or(0, |text| text.parse().expect("a number"))
 }
 
-fn participant(key: &'static str) -> Participant {
-    Participant { keyspace: KeyspaceId(1), key: Key::new(key, "").expect("a key") }
+fn participant(key: &str) -> Participant {
+    Participant { keyspace: KeyspaceId(1), key: Key::new(key.as_bytes().to_vec(), "").expect("a key") }
+}
+
+fn key_at(position: usize) -> String {
+    KEYS.get(position).map_or_else(|| format!("k{position:03}"), |key| (*key).to_owned())
+}
+
+fn show_keys(keys: &[String]) -> String {
+    if let [first, _, .., last] = keys { format!("{first}..{last}") } else { keys.join(",") }
 }
 
 fn entry(words: &[&str]) -> Entry {
@@ -90,14 +99,19 @@ fn show_call(call: &Call) -> String {
                 Fate::Applied => "apply".into(),
                 Fate::AppliedAt(stamp) => format!("apply at={}", stamp.0),
             };
-            format!("{verb} {} attempt={}", keys.join(","), release.holder.attempt.0)
+            format!("{verb} {} attempt={}", show_keys(&keys), release.holder.attempt.0)
         }
     }
 }
 
-fn hold_state(word: &&str) -> HoldState {
+fn hold_states(word: &str) -> Vec<HoldState> {
+    let (word, count) = word.split_once('*').unwrap_or((word, "1"));
+    vec![hold_state(word); count.parse().expect("a number")]
+}
+
+fn hold_state(word: &str) -> HoldState {
     let (word, stamp) =
-        word.split_once(':').map_or((*word, 1), |(word, stamp)| (word, stamp.parse().expect("a stamp")));
+        word.split_once(':').map_or((word, 1), |(word, stamp)| (word, stamp.parse().expect("a stamp")));
     match word {
         "held" => HoldState::Judged(Outcome::Applied { stamp: Stamp(stamp), sum: 0 }, Stamp(stamp)),
         "checked" => HoldState::Judged(Outcome::Applied { stamp: Stamp(0), sum: 0 }, Stamp(stamp)),
@@ -109,7 +123,7 @@ fn hold_state(word: &&str) -> HoldState {
     }
 }
 
-/// The plan may have `dynamodb`, `unnamed`, `feed`, `amended` and `wall=`.
+/// The plan may have `dynamodb`, `unnamed`, `feed`, `amended`, `keys=` and `wall=`.
 pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
     any_runner(plan, Runner::new)
 }
@@ -126,13 +140,14 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
         ["start"] => Event::Start,
         ["doubt"] => Event::Doubt,
         ["failed"] => Event::Called(None),
-        ["keys", states @ ..] => Event::Asked(states.iter().map(hold_state).collect()),
+        ["keys", states @ ..] => Event::Asked(states.iter().copied().flat_map(hold_states).collect()),
         _ => Event::Called(Some(call_result(words))),
     };
     let effect = |effect: &Effect| match effect {
         Effect::Call(call) => show_call(call),
         Effect::Ask { positions, holder, waits } => {
-            format!("ask {} attempt={} waits={waits}", KEYS[positions.clone()].join(","), holder.attempt.0)
+            let keys = Vec::from_iter(positions.clone().map(key_at));
+            format!("ask {} attempt={} waits={waits}", show_keys(&keys), holder.attempt.0)
         }
         Effect::Amend(holder) => format!("amend attempt={}", holder.attempt.0),
         Effect::Retire(holder) => format!("retire attempt={}", holder.attempt.0),
@@ -140,6 +155,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
         Effect::Answer(Answer::Refused(_)) => "answer refused".into(),
         Effect::Answer(other) => format!("answer {other:?}"),
     };
+    let keys = KEYS.len().max(number(plan, "keys") as usize);
     let is_id_final = !plan.contains(&"dynamodb");
     Script::boxed(
         event,
@@ -149,6 +165,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
             entry: Entry {
                 began: WallMs(number(plan, "wall")),
                 is_named: !plan.contains(&"unnamed"),
+                keys: (0..keys).map(|position| participant(&key_at(position))).collect(),
                 ..entry(&["open"])
             },
             began: Mono(0),

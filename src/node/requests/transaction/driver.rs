@@ -26,7 +26,7 @@ use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::hash;
 use crate::types::ids::RequestId;
-use crate::types::limits::{RETRY_DELAY, TIMEOUT_DEFAULT};
+use crate::types::limits::{RETRY_DELAY, TIMEOUT_DEFAULT, TRANSACTION_KEYS, TRANSACTION_WIDTH};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation};
 use crate::version::cas::holder::{AttemptId, Holder, Token};
@@ -165,12 +165,13 @@ pub async fn run(
     };
     let token = Token(request_id.unwrap_or_else(|| consensus.random_id()).0.to_be_bytes());
     check_disks(consensus, &parts, token, deadline).await?;
+    let has_feed = parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id));
     let plan = Plan {
         token,
         began,
         process: consensus.links.process(),
         is_id_final,
-        awaits_releases: parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id)),
+        awaits_releases: has_feed || parts.len() > TRANSACTION_KEYS,
         is_amended: amending.is_some(),
         entry,
     };
@@ -308,9 +309,11 @@ impl Driver {
         self.parts.iter_mut().zip(actions).for_each(|(part, action)| part.action = action);
         let changed =
             Vec::from_iter((0..self.parts.len()).filter(|at| !self.parts[*at].action.mutation.is_check()));
-        let results = join_all(changed.iter().map(|at| self.hold(&self.parts[*at], holder, false))).await;
-        for (at, result) in changed.into_iter().zip(results) {
-            states[at] = self.hear(at, result);
+        for some in changed.chunks(TRANSACTION_WIDTH) {
+            let results = join_all(some.iter().map(|at| self.hold(&self.parts[*at], holder, false))).await;
+            for (at, result) in some.iter().zip(results) {
+                states[*at] = self.hear(*at, result);
+            }
         }
         self.order.iter().map(|at| states[*at]).collect()
     }

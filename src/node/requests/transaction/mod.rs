@@ -33,6 +33,8 @@ use crate::version::cas::version::Register;
 const READ_PASSES: usize = 4;
 /// How many keys it reads at a time. The size of the answer is checked in between.
 const READ_WIDTH: usize = 16;
+/// A large one reads more at a time, so that a pass takes no more round trips than this.
+const READ_ROUNDS: usize = 16;
 
 fn check_answer(registers: &[Register]) -> Result<(), Invalid> {
     let bytes = registers.iter().map(|register| register.payload.bytes()).sum();
@@ -173,9 +175,10 @@ impl Coordinator {
         deadline: Mono,
     ) -> Result<Option<Vec<Register>>, Failure> {
         let mut earlier: Option<Vec<Register>> = None;
+        let width = READ_WIDTH.max(parts.len().div_ceil(READ_ROUNDS));
         for _ in 0..READ_PASSES {
             let mut registers = Vec::with_capacity(parts.len());
-            for some in parts.chunks(READ_WIDTH) {
+            for some in parts.chunks(width) {
                 registers.extend(
                     try_join_all(
                         some.iter()
