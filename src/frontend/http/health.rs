@@ -1,13 +1,14 @@
 //! HTTP for programs that monitor a node: `/healthz`, `/readyz` and `/metrics`.
 //!
 //! Healthy and ready are different: a node that waits for its peers is healthy and must not be restarted, but it is not ready.
+//! A node that is cut off stays ready, because it can still serve sloppy requests. `/readyz?majority` fails on it.
 //!
 //! The two health checks need neither TLS nor a login, because probes have no secrets. `/metrics` needs the right `monitor`.
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -22,6 +23,15 @@ pub trait HttpState: Guarded {
     fn ready(&self) -> Result<String, String>;
     /// All metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
+
+    /// Like [`HttpState::ready`], for the load balancers of clients whose requests all need a majority.
+    fn ready_with_majority(&self) -> Result<String, String> {
+        let how = self.ready()?;
+        if (self.guard().may_be_behind)() {
+            return Err("cut off: it does not reach a majority of the nodes".into());
+        }
+        Ok(how)
+    }
 }
 
 /// The three routes.
@@ -33,8 +43,9 @@ pub fn router(state: Arc<dyn HttpState>) -> Router {
         .with_state(state)
 }
 
-async fn ready(State(state): State<Arc<dyn HttpState>>) -> impl IntoResponse {
-    match state.ready() {
+async fn ready(State(state): State<Arc<dyn HttpState>>, uri: Uri) -> impl IntoResponse {
+    let readiness = if uri.query() == Some("majority") { state.ready_with_majority() } else { state.ready() };
+    match readiness {
         Ok(how) => (StatusCode::OK, format!("{how}\n")),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }

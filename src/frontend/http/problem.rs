@@ -113,7 +113,10 @@ impl IntoResponse for Problem {
             StatusCode::SERVICE_UNAVAILABLE => Some([(header::RETRY_AFTER, HeaderValue::from_static("1"))]),
             _ => None,
         };
-        (status, advice, [(header::CONTENT_TYPE, "application/problem+json")], body).into_response()
+        // This node may be cut off. On a new connection, a load balancer can give the retry to another one.
+        let lacks_replicas = status.is_server_error() && self.replicas.is_some();
+        let close = lacks_replicas.then_some([(header::CONNECTION, "close")]);
+        (status, advice, close, [(header::CONTENT_TYPE, "application/problem+json")], body).into_response()
     }
 }
 
