@@ -30,8 +30,8 @@ use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
 use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
 pub use self::requests::{
-    ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, LeftOut, ScanEntry, ScanPage,
-    ScanRequest, WriteDone, WriteRequest,
+    ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, Invocation, LeftOut, ScanEntry,
+    ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
 use self::top::ClusterTop;
 use self::transaction::{TransactDone, TransactGetRequest, TransactRequest};

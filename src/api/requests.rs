@@ -58,6 +58,17 @@ pub struct Idempotency {
     pub id_time: Option<WallMs>,
     /// Whether the client says that no earlier attempt can take effect.
     pub is_first_attempt: bool,
+    /// An AWS SDK has this in place of a request id.
+    pub invocation: Option<Invocation>,
+}
+
+/// One attempt of a call of an AWS SDK (`src/version/cas/retry.rs`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Invocation {
+    /// A hash of the call's name and its request.
+    pub id: RequestId,
+    /// Whether the SDK has sent the call before.
+    pub is_retry: bool,
 }
 
 impl Idempotency {

@@ -60,7 +60,8 @@ impl KeyRequest for WriteRequest {
     }
 
     fn request_id(&mut self) -> Option<&mut RequestId> {
-        self.idempotency.request_id.as_mut()
+        let of_sdk = self.idempotency.invocation.as_mut().map(|call| &mut call.id);
+        self.idempotency.request_id.as_mut().or(of_sdk)
     }
 }
 

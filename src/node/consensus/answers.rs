@@ -12,7 +12,7 @@ use crate::replica::promises::KeyHash;
 use crate::ring::route::Route;
 use crate::rpc::messages::cas::AskAnnexes;
 use crate::storage::schema;
-use crate::types::error::Failure;
+use crate::types::error::{Applied, Failure};
 use crate::types::key::Key;
 use crate::types::time::Mono;
 use crate::version::cas::annex::Topic;
@@ -35,27 +35,64 @@ impl Consensus {
         let mut result = self.run(route, key, Command::Write(sent), deadline).await?.result;
         if result.outcome == Err(Obstacle::Forgotten) {
             let topic = Topic::outcome_of(write.attempt.id, write.fingerprint());
-            result = Box::pin(self.look_up(route, key, topic, deadline)).await.unwrap_or(result);
+            result =
+                Box::pin(self.look_up(route, key, topic, deadline)).await.ok().flatten().unwrap_or(result);
         }
+        Ok(self.with_details(route, key, write, result, deadline).await)
+    }
+
+    /// Steps 1 and 2 of `src/version/cas/retry.rs`. The outcome is [`Obstacle::Forgotten`] if no earlier attempt of `write` is known.
+    pub async fn recall(
+        self: &Arc<Self>,
+        route: &Route,
+        key: &Key,
+        write: &CasWrite,
+        deadline: Mono,
+    ) -> Result<CommandResult, Failure> {
+        let id = write.attempt.id;
+        let mut result = self.dispatch(route, key, &Command::Recall(id), &mut false, deadline).await?.result;
+        if result.outcome == Err(Obstacle::Forgotten) {
+            let topic = Topic::outcome_of(id, write.fingerprint());
+            result = self.look_up(route, key, topic, deadline).await?.unwrap_or(result);
+        }
+        Ok(self.with_details(route, key, write, result, deadline).await)
+    }
+
+    async fn with_details(
+        &self,
+        route: &Route,
+        key: &Key,
+        write: &CasWrite,
+        result: CommandResult,
+        deadline: Mono,
+    ) -> CommandResult {
         // The protocol promises a client that repeats a get-and-touch what the key holds now.
         let wants_details = write.attempt.is_first || write.mutation != Mutation::GetAndTouch;
         if wants_details
             && !result.has_details()
             && let Ok(outcome) = result.outcome
             && let Some(topic) = Topic::details_of(write, outcome)
+            && let Ok(Some(whole)) = Box::pin(self.look_up(route, key, topic, deadline)).await
         {
-            result = Box::pin(self.look_up(route, key, topic, deadline)).await.unwrap_or(result);
+            return whole;
         }
-        Ok(result)
+        result
     }
 
-    /// Each entry of an annex is true, so the first one that any replica has is taken.
-    async fn look_up(&self, route: &Route, key: &Key, topic: Topic, deadline: Mono) -> Option<CommandResult> {
+    /// Each entry of an annex is true, so the first one that any replica has is taken. A decided annex has reached a majority, so
+    /// `None` needs the answers of one.
+    async fn look_up(
+        &self,
+        route: &Route,
+        key: &Key,
+        topic: Topic,
+        deadline: Mono,
+    ) -> Result<Option<CommandResult>, Failure> {
         let keyspace = route.keyspace.id;
         let hash = KeyHash::of(&schema::record_key(route.partition, keyspace, key));
         let own = self.acceptor.annexes.lock().find(hash, topic);
         if own.is_some() || !route.map.level.brings().annexes {
-            return own;
+            return Ok(own);
         }
         let left = Duration::from_micros(deadline.micros_since(self.acceptor.clock.mono()));
         let mut answers = FuturesUnordered::new();
@@ -66,11 +103,17 @@ impl Consensus {
                 left,
             ));
         }
+        let mut heard = u8::from(route.homes.contains(&self.me));
         while let Some(answer) = answers.next().await {
-            if let Ok(Some(result)) = answer {
-                return Some(result);
+            match answer {
+                Ok(Some(result)) => return Ok(Some(result)),
+                Ok(None) => heard += 1,
+                Err(_) => {}
             }
         }
-        None
+        if heard < route.replicas.owners.quorum.usual().w {
+            return Err(self.no_majority(route, Applied::No));
+        }
+        Ok(None)
     }
 }

@@ -57,7 +57,7 @@ impl Consensus {
                 route.under(self.maps.current()).filter(|newer| newer.owners().epoch > route.owners().epoch);
             if newer.is_none() || self.acceptor.clock.mono() >= deadline {
                 return Err(match command {
-                    Command::Read => Failure { applied: Applied::No, ..failure },
+                    Command::Read | Command::Recall(_) => Failure { applied: Applied::No, ..failure },
                     _ if *is_in_doubt => failure.in_doubt(),
                     Command::Write(_) | Command::Hold { .. } | Command::Release(_) => failure,
                 });

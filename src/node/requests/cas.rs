@@ -25,6 +25,7 @@ use crate::types::policy::{Level, check_cas_quorum};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation, number_in};
 use crate::version::cas::receipts::{Attempt, Obstacle, Outcome};
+use crate::version::cas::retry::{self, Next};
 use crate::version::cas::version::Register;
 use crate::version::hlc::Stamp;
 use crate::version::record::{Live, Payload, Record};
@@ -112,13 +113,8 @@ impl Coordinator {
         let session = same_session(request.session.as_ref())?;
         let write = self.cas_write(&request, route, deadline)?;
         let is_add = matches!(write.mutation, Mutation::Add(_));
-        let result = match self.attempt_cas(route, &request.key, &write, false, deadline).await {
-            Err(doubt) if doubt.applied == Applied::Maybe && request.idempotency.request_id.is_none() => {
-                Box::pin(self.repeat_cas(route, &request.key, &write, deadline)).await.ok_or(doubt)?
-            }
-            result => result?,
-        };
-        let CommandResult { outcome, mut found, reply } = result;
+        let CommandResult { outcome, mut found, reply } =
+            self.run_cas(&request, route, write, deadline).await?;
         let effect = effect_of(outcome)?;
         let tells_value = match &request.operation {
             // If the first attempt found the key absent, a retry must not return a later value, because it has not touched that.
@@ -154,6 +150,29 @@ impl Coordinator {
         })
     }
 
+    async fn run_cas(
+        &self,
+        request: &WriteRequest,
+        route: &Route,
+        mut write: CasWrite,
+        deadline: Mono,
+    ) -> Result<CommandResult, Failure> {
+        let WriteRequest { key, idempotency, .. } = request;
+        if write.attempt.is_of_sdk() && idempotency.invocation.is_some_and(|call| call.is_retry) {
+            let recalled = Box::pin(self.consensus.recall(route, key, &write, deadline)).await?;
+            match retry::next(&write, recalled) {
+                Next::Answer(result) => return Ok(result),
+                Next::Write(attempt) => write.attempt = attempt,
+            }
+        }
+        match self.attempt_cas(route, key, &write, false, deadline).await {
+            Err(doubt) if doubt.applied == Applied::Maybe && idempotency.request_id.is_none() => {
+                Box::pin(self.repeat_cas(route, key, &write, deadline)).await.ok_or(doubt)
+            }
+            result => result,
+        }
+    }
+
     /// Fails unless the write was judged, and its whole answer is known.
     async fn attempt_cas(
         &self,
@@ -171,8 +190,8 @@ impl Coordinator {
         Ok(result)
     }
 
-    /// Repeats a write whose outcome is in doubt, until the deadline. Only this node knows its request id, so its client could
-    /// only apply it a second time.
+    /// Repeats a write whose outcome is in doubt, until the deadline. Its client has chosen no request id, so it might
+    /// apply the write a second time.
     async fn repeat_cas(
         &self,
         route: &Route,
@@ -223,10 +242,13 @@ impl Coordinator {
                 Mutation::Redis(program.clone())
             }
         };
-        let Idempotency { request_id, id_time, is_first_attempt, .. } = request.idempotency;
-        let attempt = match request_id {
-            Some(id) => Attempt { id, id_time, is_first: is_first_attempt },
-            None => self.consensus.new_attempt(deadline),
+        let Idempotency { request_id, id_time, is_first_attempt, invocation, .. } = request.idempotency;
+        let attempt = match (request_id, invocation) {
+            (Some(id), _) => Attempt { id, id_time, is_first: is_first_attempt },
+            (None, Some(call)) if route.map.level.brings().annexes => {
+                Attempt::of_sdk(call.id, self.clock.wall())
+            }
+            (None, _) => self.consensus.new_attempt(deadline),
         };
         Ok(CasWrite { mutation, condition: request.operation.condition().cloned(), ttl_ms, attempt })
     }

@@ -66,6 +66,7 @@ impl Peers {
             Command::Write(_) => "write",
             Command::Hold { .. } => "hold",
             Command::Release(_) => "release",
+            Command::Recall(_) => "recall",
         };
         tokio::spawn(async move {
             let tracked = coordinator.track_forwarded(node, verb, keyspace, &key.key);

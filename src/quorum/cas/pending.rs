@@ -53,7 +53,7 @@ impl Pending {
     pub fn pass(&self) -> Pass {
         match self.command {
             Command::Release(_) => Pass::Releases,
-            Command::Write(_) | Command::Hold { .. } => Pass::Writes,
+            Command::Write(_) | Command::Hold { .. } | Command::Recall(_) => Pass::Writes,
             Command::Read => Pass::Reads,
         }
     }

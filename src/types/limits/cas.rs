@@ -8,9 +8,12 @@ pub const CAS_BATCH: usize = 64;
 pub const CAS_RECEIPTS: usize = 32;
 /// It also keeps all receipts of this many versions, because a busy key can have more than `CAS_RECEIPTS` writes in flight.
 pub const CAS_RECEIPT_VERSIONS: u64 = 4;
-/// It keeps this many instead while it is not known whether they are decided, and for `CAS_TAKEOVER` after it has got another
-/// coordinator. That is enough for the writes of a very busy key during the time in which a node finds a coordinator silent.
+/// It keeps this many instead for `CAS_TAKEOVER` after it has got another coordinator. That is enough for the writes of a very busy
+/// key during the time in which a node finds a coordinator silent.
 pub const CAS_RECEIPTS_IN_DOUBT: usize = 1_024;
+/// It keeps this many while it is not known whether they are decided. Those that it drops then get into no annex, so there is room
+/// for a few versions more.
+pub const CAS_RECEIPTS_UNDECIDED: usize = CAS_RECEIPTS_IN_DOUBT + 4 * CAS_BATCH;
 /// After this time no node sends writes to a coordinator that has stopped, because their connections have been found dead.
 pub const CAS_TAKEOVER: Duration = Duration::from_secs(2);
 /// The same while no replica has failed: several may have begun to coordinate a quiet key at the same moment, and they end soon.
@@ -19,6 +22,8 @@ pub const CAS_AWAKENING: Duration = Duration::from_millis(250);
 pub const CAS_QUIET: Duration = Duration::from_secs(1);
 /// The most receipts that a `cas` key keeps for all of `REQUEST_MEMORY`. Each write of the key stores them again.
 pub const CAS_PINNED_RECEIPTS: usize = 1_024;
+/// Beside those, it keeps the receipts of this many retries of AWS SDKs, which take 6 KB. A further one pushes the oldest out.
+pub const CAS_RETRIES: usize = 128;
 /// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
 pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
 /// The most promises in each of a node's two generations. Each has 48 bytes, and about as much for its place in a tree.

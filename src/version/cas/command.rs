@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::holder::{Holder, Release};
 use super::program::{Effort, Program};
 use super::program_reply::ProgramReply;
-use super::receipts::{Attempt, Obstacle, Outcome};
+use super::receipts::{Attempt, Obstacle, Outcome, SDK_FINGERPRINT};
 use super::version::Register;
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::write::{Change, ItemWrite};
 use crate::types::error::Invalid;
 use crate::types::hash;
+use crate::types::ids::RequestId;
 use crate::types::time::WallMs;
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
@@ -164,6 +165,10 @@ pub struct CasWrite {
 impl CasWrite {
     /// A hash that shows when a request id is used for another write. It leaves out the time to live, which a retry may compute anew.
     pub fn fingerprint(&self) -> [u8; 4] {
+        // The id covers the request already. And a new index may change the mutation between two attempts.
+        if self.attempt.is_of_sdk() {
+            return SDK_FINGERPRINT;
+        }
         // The cluster may reach level 8 between two attempts.
         let mutation = if self.mutation == Mutation::GetAndTouch { &Mutation::Touch } else { &self.mutation };
         let hasher = postcard::to_io(&(mutation, &self.condition), hash::Hasher::new());
@@ -183,13 +188,15 @@ pub enum Command {
     Hold { write: CasWrite, holder: Holder, waits: bool },
     /// It needs level 13.
     Release(Release),
+    /// Step 1 of `retry.rs`. Its outcome is that of an earlier attempt, or [`Obstacle::Forgotten`]. It needs level 14.
+    Recall(RequestId),
 }
 
 impl Command {
     pub fn write(&self) -> Option<&CasWrite> {
         match self {
             Command::Write(write) | Command::Hold { write, .. } => Some(write),
-            Command::Read | Command::Release(_) => None,
+            Command::Read | Command::Release(_) | Command::Recall(_) => None,
         }
     }
 
@@ -207,6 +214,7 @@ impl Command {
     /// Whether the coordinator computes a reply for the client, as it does for Redis and DynamoDB.
     pub fn has_reply(&self) -> bool {
         matches!(self.write(), Some(CasWrite { mutation: Mutation::Redis(_) | Mutation::Item(_), .. }))
+            || matches!(self, Command::Recall(_))
     }
 
     /// How long the command may take on this value.

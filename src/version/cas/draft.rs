@@ -17,7 +17,9 @@ use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
 use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
 use crate::types::hash;
-use crate::types::limits::{ANNEX_BYTES, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, CAS_RECEIPTS_IN_DOUBT};
+use crate::types::limits::{
+    ANNEX_BYTES, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, CAS_RECEIPTS_IN_DOUBT, CAS_RECEIPTS_UNDECIDED,
+};
 use crate::types::time::{ClockReading, WallMs, WallRange};
 use crate::types::value_kind::ValueKind;
 use crate::version::hlc::Stamp;
@@ -116,6 +118,10 @@ impl Draft {
             Command::Write(write) => self.write_once(write, None, sent_in),
             Command::Hold { write, holder, waits } => self.hold_once(write, *holder, *waits, sent_in),
             Command::Release(release) => Ok(self.release(*release)),
+            Command::Recall(id) => {
+                self.is_changed = true;
+                self.receipts.recall(*id)
+            }
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
@@ -130,7 +136,7 @@ impl Draft {
                 write.mutation == Mutation::GetAndTouch || outcome == Ok(Outcome::Unchanged)
             }
             Command::Hold { write, .. } => write.mutation == Mutation::Get && outcome.is_ok(),
-            Command::Release(_) => false,
+            Command::Release(_) | Command::Recall(_) => false,
         };
         let found = if tells_value { self.register.clone() } else { untold };
         CommandResult { outcome, found, reply: None }
@@ -176,7 +182,11 @@ impl Draft {
 
     /// Drops the receipts that are over the limits, and returns what the version has no room for. Call it after the last command.
     pub fn split_off_annex(&mut self, footing: Footing) -> Annex {
-        let count = if footing == Footing::Settled { CAS_RECEIPTS } else { CAS_RECEIPTS_IN_DOUBT };
+        let count = match footing {
+            Footing::Settled => CAS_RECEIPTS,
+            Footing::TakenOver => CAS_RECEIPTS_IN_DOUBT,
+            Footing::Undecided => CAS_RECEIPTS_UNDECIDED,
+        };
         let now = if self.has_older_releases { WallMs(0) } else { self.now.wall.earliest };
         let dropped = self.receipts.trim_at(now, count, CAS_RECEIPT_VERSIONS);
         let mut annex = std::mem::take(&mut self.annex);
@@ -361,9 +371,13 @@ impl Draft {
 
     fn note_reply(&mut self, reply: ProgramReply, changes_key: bool, attempt: Attempt) -> Outcome {
         // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
-        let is_noted = changes_key || attempt.droppable().is_none();
-        let outcome =
-            if is_noted { Outcome::Replied(ReplyNote::of_program(&reply)) } else { Outcome::Unchanged };
+        let outcome = if !changes_key && attempt.droppable().is_some() {
+            Outcome::Unchanged
+        } else if !changes_key && attempt.is_of_sdk() {
+            Outcome::Replied(ReplyNote::of_refusal(&reply))
+        } else {
+            Outcome::Replied(ReplyNote::of_program(&reply))
+        };
         self.reply = Some(reply);
         outcome
     }

@@ -7,6 +7,7 @@
 //!   needs a variant in the one file, and an arm in the other.
 //! - [`receipts`] lets a command that is sent again take effect once.
 //! - [`annex`] has the answers for which the receipts have no room.
+//! - [`retry`] uses both for the retries of AWS SDKs.
 //! - [`holder`] names the transaction that holds a key.
 //! - [`program`] runs the commands of a Redis client (`src/redis/mod.rs`) on a key, and gives a [`program_reply`].
 
@@ -17,4 +18,5 @@ pub mod holder;
 pub mod program;
 pub mod program_reply;
 pub mod receipts;
+pub mod retry;
 pub mod version;

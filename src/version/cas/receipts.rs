@@ -12,7 +12,10 @@
 //! 4. The receipt of a Redis command or of the write of an item has its reply, or only a digest of a long one. So receipts stay small.
 //!    The long reply goes into the annex of the version (`annex.rs`), and so does the outcome of a receipt that is dropped early.
 //! 5. An id that a node has made says when that node stops repeating it. After that time its receipt is dropped by rule 1, however
-//!    few the key has. So a key that is written every few seconds carries a few receipts, and not `CAS_RECEIPTS`.
+//!    few the key has. So a key that is written every few seconds carries a few receipts, and not `CAS_RECEIPTS`. The same
+//!    holds for the first attempt of an AWS SDK, after `ANNEX_LIFE`.
+//! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay, and they don't count in rule 2.
+//!    So they are never refused, and cause no refusal of another write.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
@@ -27,7 +30,7 @@ use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
 use crate::types::ids::{Nonce, RequestId};
-use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, REQUEST_MEMORY};
+use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, CAS_RETRIES, REQUEST_MEMORY};
 use crate::types::time::{ClockReading, WallMs, millis};
 use crate::version::hlc::Stamp;
 
@@ -37,6 +40,19 @@ const TIMED_ID: u128 = 0x51C5;
 const NODE_ID: u128 = 0x51C6;
 /// Later times, from the year 2248 on, show that an id has the two bytes only by chance.
 const TIME_BITS: u32 = 43;
+/// The first four bytes of the id of an AWS SDK's call. The rest is a hash that covers the request.
+const SDK_ID: u128 = 0x51C7_51C7;
+
+/// Such an id needs no fingerprint. So that field of its receipt says who has left it: this one is for the first attempt.
+pub const SDK_FINGERPRINT: [u8; 4] = [0; 4];
+/// A retry has found or made the outcome.
+const RETRIED: [u8; 4] = [1; 4];
+/// A retry has found no receipt, and has not written yet.
+const BARRED: [u8; 4] = [2; 4];
+
+fn is_sdk_id(id: u128) -> bool {
+    id >> 96 == SDK_ID
+}
 
 fn time_after(prefix: u128, id: u128) -> Option<WallMs> {
     let time = (id >> 64) as u64 & ((1 << 48) - 1);
@@ -66,6 +82,21 @@ impl Attempt {
         let until = now.0.saturating_add(millis(timeout.max(ANNEX_LIFE))) & ((1 << 48) - 1);
         let id = RequestId(NODE_ID << 112 | u128::from(until) << 64 | u128::from(random));
         Attempt { id, id_time: Some(now), is_first: true }
+    }
+
+    /// The first attempt of the AWS SDK's call that has this hash.
+    pub fn of_sdk(call: RequestId, now: WallMs) -> Attempt {
+        let id = RequestId(SDK_ID << 96 | call.0 & ((1 << 96) - 1));
+        Attempt { id, id_time: Some(now), is_first: true }
+    }
+
+    pub fn is_of_sdk(self) -> bool {
+        is_sdk_id(self.id.0)
+    }
+
+    /// Whether rule 6 applies. If a node repeats an SDK's first attempt, that keeps its time.
+    fn is_sdk_retry(self) -> bool {
+        self.is_of_sdk() && self.id_time.is_none()
     }
 
     /// The time under which the receipt may be dropped. `None` if it must be pinned.
@@ -126,6 +157,17 @@ impl ReplyNote {
     /// Whether the reply was too long for the note.
     pub fn is_digest(&self) -> bool {
         self.length > 0 && self.bytes[0] == 0
+    }
+
+    /// Marks the digest of a reply to a write that has changed nothing, by leaving out its last byte.
+    pub fn of_refusal(reply: &ProgramReply) -> ReplyNote {
+        let note = ReplyNote::of_program(reply);
+        if note.is_digest() { ReplyNote::of(&note.bytes[..NOTE_BYTES - 1]) } else { note }
+    }
+
+    /// Whether it is a digest with that mark. Only the writes of AWS SDKs get it.
+    pub fn is_of_refusal(&self) -> bool {
+        self.is_digest() && usize::from(self.length) < NOTE_BYTES
     }
 
     /// `None` if the note is a digest.
@@ -205,6 +247,12 @@ pub struct Receipt {
     origin: Origin,
 }
 
+impl Receipt {
+    fn is_of_retry(&self) -> bool {
+        is_sdk_id(self.id) && matches!(self.fingerprint, RETRIED | BARRED)
+    }
+}
+
 /// The receipts of one version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Receipts {
@@ -262,6 +310,10 @@ impl Receipts {
         self.kept.iter().filter(|receipt| receipt.origin.id_time.is_none()).count()
     }
 
+    fn retries(&self) -> usize {
+        self.kept.iter().filter(|receipt| receipt.is_of_retry()).count()
+    }
+
     /// The outcome of an earlier attempt, or `None` if this one must be judged. `sent_in` is the first version in which the
     /// coordinator itself has sent this attempt, without learning whether it was decided.
     pub fn find(
@@ -271,11 +323,15 @@ impl Receipts {
         sent_in: Option<Serial>,
     ) -> Result<Option<Outcome>, Obstacle> {
         if let Some(receipt) = self.kept.iter().find(|receipt| receipt.id == attempt.id.0) {
-            return if receipt.fingerprint == fingerprint {
-                Ok(Some(receipt.outcome))
-            } else {
-                Err(Obstacle::IdTaken)
+            return match receipt.fingerprint {
+                BARRED if attempt.is_sdk_retry() => Ok(None),
+                BARRED if attempt.is_of_sdk() => Err(Obstacle::Forgotten),
+                kept if kept == fingerprint || attempt.is_of_sdk() => Ok(Some(receipt.outcome)),
+                _ => Err(Obstacle::IdTaken),
             };
+        }
+        if attempt.is_sdk_retry() {
+            return Ok(None);
         }
         let may_be_dropped = |dropped: Origin| match attempt.droppable() {
             Some(_) => sent_in.is_some_and(|serial| serial <= dropped.serial),
@@ -284,7 +340,9 @@ impl Receipts {
         if self.dropped.is_some_and(may_be_dropped) {
             return Err(Obstacle::Forgotten);
         }
-        if attempt.droppable().is_none() && self.pinned() >= CAS_PINNED_RECEIPTS {
+        if attempt.droppable().is_none()
+            && self.pinned().saturating_sub(self.retries()) >= CAS_PINNED_RECEIPTS
+        {
             return Err(Obstacle::TooManyPinned);
         }
         Ok(None)
@@ -292,6 +350,10 @@ impl Receipts {
 
     /// Returns false if the outcome needs no receipt.
     pub fn add(&mut self, attempt: Attempt, fingerprint: [u8; 4], outcome: Outcome) -> bool {
+        if attempt.is_sdk_retry() {
+            self.pin_retry(attempt.id, RETRIED, outcome, self.serial);
+            return true;
+        }
         let id_time = attempt.droppable();
         let is_needed = id_time.is_none() || outcome.has_effect();
         if is_needed {
@@ -299,6 +361,30 @@ impl Receipts {
             self.kept.push(Receipt { id: attempt.id.0, fingerprint, outcome, origin });
         }
         is_needed
+    }
+
+    /// Step 1 of `retry.rs`: pins the outcome of an SDK's call, or a bar if it has no receipt.
+    pub fn recall(&mut self, id: RequestId) -> Result<Outcome, Obstacle> {
+        let found = self.kept.iter().find(|receipt| receipt.id == id.0 && receipt.fingerprint != BARRED);
+        let Some(&Receipt { outcome, origin, .. }) = found else {
+            self.pin_retry(id, BARRED, Outcome::Unchanged, self.serial);
+            return Err(Obstacle::Forgotten);
+        };
+        // The receipt of the first attempt stays beside this copy, because rule 1 must notice when it is dropped.
+        self.pin_retry(id, RETRIED, outcome, origin.serial);
+        Ok(outcome)
+    }
+
+    /// Rule 6. `serial` is that of the version which has the outcome.
+    fn pin_retry(&mut self, id: RequestId, mark: [u8; 4], outcome: Outcome, serial: Serial) {
+        self.kept.retain(|receipt| receipt.id != id.0 || !receipt.is_of_retry());
+        if self.retries() >= CAS_RETRIES
+            && let Some(oldest) = self.kept.iter().position(Receipt::is_of_retry)
+        {
+            self.kept.remove(oldest);
+        }
+        let origin = Origin { id_time: None, serial, age_ms: self.age_ms };
+        self.kept.push(Receipt { id: id.0, fingerprint: mark, outcome, origin });
     }
 
     /// Keeps the pinned receipts, all of the latest `versions`, and at most the latest `count` others. Of those that nobody should
@@ -310,9 +396,11 @@ impl Receipts {
             let origin = receipt.origin;
             let is_recent = self.serial.0.saturating_sub(origin.serial.0) < versions;
             let Some(made) = origin.id_time.filter(|_| !is_recent) else { return true };
+            let is_old = made.0.saturating_add(millis(ANNEX_LIFE)) < now.0;
             let most = match time_after(NODE_ID, receipt.id) {
                 Some(until) if until < now => 0,
-                _ if made.0.saturating_add(millis(ANNEX_LIFE)) < now.0 => count.min(CAS_RECEIPTS),
+                _ if is_old && is_sdk_id(receipt.id) => 0,
+                _ if is_old => count.min(CAS_RECEIPTS),
                 _ => count,
             };
             if left <= most {

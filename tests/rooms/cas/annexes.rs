@@ -8,7 +8,7 @@ use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
 use quoral::types::ids::{NodeId, RequestId};
-use quoral::types::limits::{ANNEX_BYTES, CAS_AWAKENING, CAS_BATCH, CAS_RECEIPTS_IN_DOUBT, CAS_TAKEOVER};
+use quoral::types::limits::{ANNEX_BYTES, CAS_AWAKENING, CAS_BATCH, CAS_RECEIPTS_UNDECIDED, CAS_TAKEOVER};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation};
@@ -137,7 +137,7 @@ fn the_versions_of_a_quiet_key_have_no_annex() {
 #[test]
 fn the_receipts_of_an_undecided_version_stay_up_to_a_limit_and_get_into_no_annex() {
     let mut key = Key { is_on_minority: true, ..Key::default() };
-    for id in 1..=CAS_RECEIPTS_IN_DOUBT as u64 + 1 {
+    for id in 1..=CAS_RECEIPTS_UNDECIDED as u64 + 1 {
         key.machine = Proposer::default();
         key.run([add(id)]);
     }
@@ -160,6 +160,21 @@ fn after_a_takeover_a_busy_key_still_judges_what_was_sent_to_its_former_coordina
     key.now = Mono(0) + CAS_TAKEOVER;
     key.run([add(600)]);
     assert_eq!(key.outcome(repeat(add(3))), Err(Obstacle::Forgotten), "the record is small again");
+}
+
+#[test]
+fn a_second_takeover_of_a_busy_key_loses_no_outcome() {
+    let mut key = Key::default();
+    key.run([add(1)]);
+    key.machine = Proposer::default();
+    key.process += 1;
+    key.run((2..2_000).map(add));
+    key.machine = Proposer::default();
+    key.is_on_minority = true;
+    key.run((2_000..2_100).map(add));
+    for id in 1..2_100 {
+        assert!(key.annexed_outcome(&add(id)).is_some() || key.outcome(repeat(add(id))).is_ok(), "{id}");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod ledger;
 mod programs;
 mod promises;
 mod receipts;
+mod retries;
 
 use quoral::types::ids::{MapVersion, Nonce};
 use quoral::version::cas::version::{BallotNumber, CasBallot};

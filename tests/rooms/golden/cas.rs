@@ -5,6 +5,7 @@
 //! A write is `add 1 id=3`, `set 7 id=3` or `redis incr,k id=3`, perhaps with `if=absent`, `if=5`, `repeat` or `untimed`.
 //! The id is also its time. With `hold=1` the write is a hold of attempt 1, which `apply hold=1` or `drop hold=1` releases.
 //! `apply hold=1 at=9` has a commit stamp. With `own` a node has made the id, at the time `id=`.
+//! With `sdk` it is that of an AWS SDK, whose retry is a `recall id=3` and then an `untimed` write.
 
 use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
@@ -58,6 +59,10 @@ pub fn version(text: &str) -> Option<Arc<CasVersion>> {
     }))
 }
 
+fn sdk_id(number: u64) -> RequestId {
+    Attempt::of_sdk(RequestId(number.into()), WallMs(0)).id
+}
+
 fn command(words: &[&str]) -> Command {
     let run_by = RunBy { node: node("n1"), process: Nonce(1), began: WallMs(0), timeout: Duration::ZERO };
     let holder = number(words, "hold").map(|attempt| Holder {
@@ -73,6 +78,7 @@ fn command(words: &[&str]) -> Command {
         }
         ["check", ..] => Mutation::Check,
         ["get", ..] => return Command::Read,
+        ["recall", ..] => return Command::Recall(sdk_id(number(words, "id").expect("id="))),
         ["set", value, ..] => Mutation::Put(value.to_owned().into()),
         ["add", amount, ..] => {
             Mutation::Add(Addition { amount: amount.parse().expect("a number"), min: None, max: None })
@@ -92,6 +98,8 @@ fn command(words: &[&str]) -> Command {
     let id_time = (!words.contains(&"untimed")).then_some(WallMs(id));
     let id = if words.contains(&"own") {
         Attempt::of_node(WallMs(id), Duration::ZERO, 0).id
+    } else if words.contains(&"sdk") {
+        sdk_id(id)
     } else {
         RequestId(id.into())
     };

@@ -1,0 +1,185 @@
+//! The attempts of one call of an AWS SDK, in each order, on a key that may drop its receipts at any moment.
+
+use quoral::dynamodb::write::{Change, ItemReply, ItemWrite, Returned, Wanted};
+use quoral::types::ids::{KeyspaceId, RequestId};
+use quoral::types::limits::{ANNEX_LIFE, CAS_RECEIPT_VERSIONS, CAS_RETRIES};
+use quoral::types::time::{ClockReading, Mono, WallMs, WallRange, millis};
+use quoral::version::cas::annex::{Annex, Topic};
+use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
+use quoral::version::cas::draft::{Draft, Footing, Moment};
+use quoral::version::cas::program_reply::ProgramReply;
+use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, ReplyNote};
+use quoral::version::cas::retry::{self, Next};
+use quoral::version::cas::version::CasVersion;
+use quoral::version::hlc::Stamp;
+
+use super::*;
+
+/// The first attempt of a call that adds one.
+fn call(id: u128, now: WallMs) -> CasWrite {
+    let mutation = Mutation::Add(Addition { amount: 1, min: None, max: None });
+    CasWrite { mutation, condition: None, ttl_ms: None, attempt: Attempt::of_sdk(RequestId(id), now) }
+}
+
+#[derive(Clone, Default)]
+struct Key {
+    version: Option<CasVersion>,
+    annex: Annex,
+    now: WallMs,
+}
+
+impl Key {
+    fn run(&mut self, command: &Command) -> CommandResult {
+        let mono = ClockReading { process: Nonce(1), at: Mono(self.now.0 * 1_000) };
+        let moment = Moment { wall: WallRange::exact(self.now), stamp: Stamp(1), mono };
+        let mut draft = Draft::new(self.version.as_ref(), moment);
+        let result = draft.run(command, None);
+        if draft.is_changed() {
+            self.annex.outcomes.extend(draft.split_off_annex(Footing::Settled).outcomes);
+            self.version = Some(draft.finish(ballot(1)));
+        }
+        result
+    }
+
+    /// Has the effect of many other writes.
+    fn drop_receipts(&mut self) {
+        if let Some(version) = &mut self.version {
+            self.annex.outcomes.extend(version.receipts.trim_at(self.now, 0, 0));
+        }
+    }
+
+    fn count(&self) -> i64 {
+        number_in(self.version.as_ref().and_then(|version| version.register.value())).expect("a number")
+    }
+}
+
+/// The next step of an attempt.
+#[derive(Clone)]
+enum Step {
+    Recall,
+    LookUp(CommandResult),
+    Write(Attempt),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    /// A recall leaves no bar.
+    NoBar,
+    NoAnnex,
+}
+
+/// Takes a step, and returns the next one. All answers of retries must be the outcome of the one write.
+fn take(key: &mut Key, step: Step, fault: Fault) -> Result<Option<Step>, &'static str> {
+    let write = call(1, WallMs(0));
+    let recall = Command::Recall(write.attempt.id);
+    let answer = match step {
+        Step::Recall if fault == Fault::NoBar => return Ok(Some(Step::LookUp(key.clone().run(&recall)))),
+        Step::Recall => return Ok(Some(Step::LookUp(key.run(&recall)))),
+        Step::LookUp(mut recalled) => {
+            if recalled.outcome == Err(Obstacle::Forgotten) && fault != Fault::NoAnnex {
+                let topic = Topic::outcome_of(write.attempt.id, write.fingerprint());
+                recalled = key.annex.find(topic).unwrap_or(recalled);
+            }
+            match retry::next(&write, recalled) {
+                Next::Write(attempt) => return Ok(Some(Step::Write(attempt))),
+                Next::Answer(result) => result.outcome,
+            }
+        }
+        Step::Write(attempt) => match key.run(&Command::Write(CasWrite { attempt, ..write })).outcome {
+            // The SDK has given up on its first attempt.
+            Err(Obstacle::Forgotten) if attempt.id_time.is_some() => return Ok(None),
+            outcome => outcome,
+        },
+    };
+    match answer {
+        Ok(Outcome::Applied { sum: 1, .. }) if key.count() == 1 => Ok(None),
+        Ok(_) => Err("twice"),
+        Err(_) => Err("refused"),
+    }
+}
+
+/// Tries each order of the steps, with and without a drop of the receipts before each. Returns the number of orders.
+fn explore(key: &Key, attempts: &[Step], fault: Fault) -> Result<u64, &'static str> {
+    let mut dropped = key.clone();
+    dropped.drop_receipts();
+    let keys = if dropped.version == key.version { vec![key] } else { vec![key, &dropped] };
+    let mut orders = u64::from(attempts.is_empty());
+    for key in keys {
+        for at in 0..attempts.len() {
+            let mut key = key.clone();
+            let mut rest = attempts.to_vec();
+            let next = take(&mut key, rest.remove(at), fault)?;
+            rest.extend(next);
+            orders += explore(&key, &rest, fault)?;
+        }
+    }
+    Ok(orders)
+}
+
+/// The first attempt, its repeat by its node, and two retries.
+fn all_orders(fault: Fault) -> Result<u64, &'static str> {
+    let first = call(1, WallMs(0)).attempt;
+    let repeat = Attempt { is_first: false, ..first };
+    explore(&Key::default(), &[Step::Write(first), Step::Write(repeat), Step::Recall, Step::Recall], fault)
+}
+
+#[test]
+fn a_call_takes_effect_once_and_no_retry_is_refused() {
+    let orders = all_orders(Fault::None).expect("no fault");
+    assert!(orders > 1_000, "{orders} orders prove little");
+}
+
+#[test]
+fn a_call_takes_effect_twice_without_the_bar_or_the_annex() {
+    assert_eq!(all_orders(Fault::NoBar), Err("twice"));
+    assert_eq!(all_orders(Fault::NoAnnex), Err("twice"));
+}
+
+#[test]
+fn a_key_keeps_the_receipts_of_its_latest_retries_only() {
+    let mut key = Key::default();
+    let calls = 2 * CAS_RETRIES as u128;
+    for id in 0..calls {
+        let write = call(id, key.now);
+        let recalled = key.run(&Command::Recall(write.attempt.id));
+        let Next::Write(attempt) = retry::next(&write, recalled) else { panic!("{id} is new") };
+        key.run(&Command::Write(CasWrite { attempt, ..write }));
+    }
+    for id in calls / 2..calls {
+        key.run(&Command::Write(call(id, key.now)));
+    }
+    assert_eq!(key.count(), calls as i64);
+    assert_eq!(key.version.expect("written").receipts.pinned(), CAS_RETRIES);
+}
+
+#[test]
+fn a_key_that_is_seldom_written_keeps_the_first_attempts_of_its_latest_versions_only() {
+    let mut key = Key::default();
+    for id in 0..20 {
+        key.now.0 += millis(ANNEX_LIFE);
+        key.run(&Command::Write(call(id, key.now)));
+    }
+    let is_known =
+        |id: &u128| key.clone().run(&Command::Recall(call(*id, key.now).attempt.id)).outcome.is_ok();
+    assert_eq!((0..20).filter(is_known).count() as u64, CAS_RECEIPT_VERSIONS);
+}
+
+#[test]
+fn a_lost_reply_becomes_a_success_only_if_that_misleads_nobody() {
+    let long = ProgramReply::Encoded(vec![b'D'; 100].into());
+    let success = ItemReply::Applied { attributes: None, write_units: 0 };
+    for (note, attributes, reply) in [
+        (ReplyNote::of_program(&long), Returned::AllNew, Some(ProgramReply::Encoded(success.encode()))),
+        (ReplyNote::of_program(&long), Returned::AllOld, None),
+        (ReplyNote::of_refusal(&long), Returned::AllNew, None),
+    ] {
+        let stored = postcard::to_extend(&note, Vec::new()).expect("encoded");
+        let recalled =
+            CommandResult::of_receipt(Outcome::Replied(postcard::from_bytes(&stored).expect("a note")));
+        let wanted = Wanted { attributes, ..Wanted::default() };
+        let item = ItemWrite { table: KeyspaceId(2), change: Change::Delete, condition: None, wanted };
+        let write = CasWrite { mutation: Mutation::Item(item.into()), ..call(1, WallMs(0)) };
+        assert_eq!(retry::next(&write, recalled.clone()), Next::Answer(CommandResult { reply, ..recalled }));
+    }
+}
