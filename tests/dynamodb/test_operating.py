@@ -106,12 +106,25 @@ def test_two_nodes_serve_and_one_alone_answers_503(start):
         for items in (table.items(), table.find("g", "x", IndexName="by_g")):
             assert sorted(item["pk"] for item in items) == list(range(20))
 
+        port, http_port = cluster.ports[0], cluster.base_port + 2
+        assert [cluster.http(port, "GET", "/")[0], cluster.http(http_port, "GET", "/readyz?majority")[0]] == [200, 200]
+
         cluster.kill(1)
         alone = Table(clients[:1], table.name)
         for read in (lambda: alone.get(pk=0), alone.items, lambda: alone.find("g", "x", IndexName="by_g")):
             with refused("ServiceUnavailable", status=503):
                 read()
         assert status_of_put(alone, pk=0) == 503
+
+        # A load balancer learns of it, and gets the client's next attempt on a new connection.
+        wait_until(lambda: cluster.http(port, "GET", "/")[0] == 503)
+        assert [cluster.http(http_port, "GET", path)[0] for path in ("/readyz?majority", "/readyz")] == [503, 200]
+        get = json.dumps({"TableName": table.name, "Key": typed(pk=0)})
+        for status, headers, _ in (
+            cluster.http(port, "POST", "/", get, headers_of("GetItem")),
+            cluster.http(http_port, "GET", f"/v1/{table.name}/0"),
+        ):
+            assert (status, headers["Connection"]) == (503, "close")
 
 
 def test_tools_that_look_around_get_limits_and_their_own_endpoint(clients):

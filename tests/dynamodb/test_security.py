@@ -64,6 +64,16 @@ def test_a_token_works_on_each_node_and_in_any_region(secure, admin_keys, table)
         assert Table([secure.client(node, admin_keys, "eu-north-1")], table.name).get(pk="a") == {"pk": "a"}
 
 
+def test_the_same_call_of_another_user_is_no_retry(secure, admin_keys, table):
+    secure.quoral("user", "add", "twin", "--write", table.name)
+    twin_keys = keys_of(secure.quoral("user", "token", "add", "twin", "--dynamodb"))
+    body = json.dumps({"TableName": table.name, "Key": typed(pk="a"), "UpdateExpression": "ADD n :n", **values(n=1)})
+    retry = {"amz-sdk-invocation-id": "same", "amz-sdk-request": "attempt=2"}
+    for keys in (admin_keys, twin_keys, twin_keys):
+        assert secure.post({**signed(secure, keys, "UpdateItem", body), **retry}, body) == (200, "")
+    assert table.get(pk="a")["n"] == 2
+
+
 def test_wrong_keys_are_refused(secure, admin_keys):
     with refused(BAD_SIGNATURE):
         secure.client(keys=(admin_keys[0], admin_keys[1] + "0")).list_tables()

@@ -7,8 +7,8 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::error::{ApiError, ErrorType};
-use crate::api::TableHandler;
 use crate::api::guard::AsAdmin;
+use crate::api::{Invocation, TableHandler};
 use crate::dynamodb::table::Table;
 use crate::lua::threads;
 use crate::ring::layout::ClusterMap;
@@ -41,6 +41,8 @@ pub struct Call {
     pub region: String,
     /// The header `Host`.
     pub host: String,
+    /// Set if an SDK has named the call, unless it only reads.
+    pub invocation: Option<Invocation>,
 }
 
 /// A table as one cluster map has it.

@@ -18,6 +18,7 @@ mod call;
 pub mod error;
 pub mod expression;
 pub mod fields;
+mod invocation;
 mod items;
 pub mod operations;
 pub mod partiql;

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 
 use super::call::{Call, Turns, parsing};
 use super::error::{ApiError, ErrorType};
+use super::invocation;
 use super::operations::Operation;
 use super::signature::{Claim, TARGET, text};
 use crate::api::TableHandler;
@@ -57,7 +58,7 @@ impl Routes for Port {
             let is_root = head.uri.path() == "/" && head.uri.query().is_none_or(str::is_empty);
             let mut response = match head.method {
                 Method::POST if is_root => self.post(permit, caller, &head, &mut body).await,
-                Method::GET | Method::HEAD if is_root => match self.health.ready() {
+                Method::GET | Method::HEAD if is_root => match self.health.ready_with_majority() {
                     Ok(how) => format!("healthy: {how}\n").into_response(),
                     Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
                 },
@@ -66,7 +67,8 @@ impl Routes for Port {
                         .into_response()
                 }
             };
-            if !body.is_read() || !permit.is_kept() {
+            // This node may be cut off. On a new connection, a load balancer can give the retry to another one.
+            if !body.is_read() || !permit.is_kept() || response.status().is_server_error() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             response
@@ -130,6 +132,10 @@ impl Port {
             region: claim.region().to_owned(),
             host: text(&head.headers, header::HOST.as_str()).to_owned(),
             caller: claim.verify(guard, json.clone()).await?,
+            invocation: match operation.reads {
+                None => invocation::of(&head.headers, operation.name, &json).await,
+                Some(_) => None,
+            },
         };
         permit.keep();
         if self.node.is_starting() {

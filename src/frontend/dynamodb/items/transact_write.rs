@@ -165,7 +165,7 @@ impl TransactWrite {
         transaction::check_distinct(actions.iter().map(|action| &action.target))?;
         let request = TransactRequest {
             actions,
-            request_id: self.request_id,
+            request_id: self.request_id.or(call.invocation.map(|call| call.id)),
             is_id_final: false,
             timeout: TIMEOUT_DEFAULT,
         };

@@ -132,7 +132,7 @@ impl Intent {
             sloppy: None,
             session: None,
             timeout: TIMEOUT_DEFAULT,
-            idempotency: Idempotency::default(),
+            idempotency: Idempotency { invocation: call.invocation, ..Idempotency::default() },
         };
         Ok(request.validate(call.node.value_limit())?)
     }

@@ -1,0 +1,34 @@
+//! Recognizes the attempts of one call of an AWS SDK by its headers, so that they take effect once (`src/version/cas/retry.rs`).
+//!
+//! The id covers the operation and the body, so a header that is used again never suppresses another write. The guard adds the user.
+//! All writes of a call share the id, because each item has its own receipts. So a call must not write one item twice.
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+
+use super::call::parsing;
+use super::signature::text;
+use crate::api::Invocation;
+use crate::types::hash;
+use crate::types::ids::RequestId;
+
+const INVOCATION_ID: &str = "amz-sdk-invocation-id";
+/// Like `ttl=20260131T235959Z; attempt=2; max=3`.
+const ATTEMPT: &str = "amz-sdk-request";
+
+/// `None` if the client does not name its calls.
+pub async fn of(headers: &HeaderMap, operation: &str, body: &Bytes) -> Option<Invocation> {
+    let name = text(headers, INVOCATION_ID);
+    if name.is_empty() {
+        return None;
+    }
+    // No header contains a line end, so the parts can't run into each other.
+    let head = format!("{name}\n{operation}\n");
+    let body = body.clone();
+    let hash =
+        parsing(body.len(), move || hash::Hasher::new().update(head.as_bytes()).update(&body).finish());
+    let id = RequestId(u128::from_be_bytes(hash.await));
+    let attempt = text(headers, ATTEMPT).split(';').find_map(|part| part.trim().strip_prefix("attempt="));
+    let number: u32 = attempt.and_then(|number| number.parse().ok()).unwrap_or(1);
+    Some(Invocation { id, is_retry: number > 1 })
+}

@@ -1,0 +1,90 @@
+"""The attempts of one call of an SDK take effect once, through whichever nodes they come."""
+
+import json
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from nodes import NODES, headers_of
+from tables import CONDITION_FAILED, plain, typed, values
+
+#: More writes than an item keeps receipts for.
+MANY = 60
+
+
+class Call:
+    """One call of an SDK, whose attempts go to the nodes in turn."""
+
+    def __init__(self, cluster, operation, name=None, **request):
+        self.cluster = cluster
+        self.headers = {**headers_of(operation), "amz-sdk-invocation-id": name or str(uuid.uuid4())}
+        self.body = json.dumps(request)
+
+    def attempt(self, number):
+        headers = {**self.headers, "amz-sdk-request": f"ttl=20260131T235959Z; attempt={number}; max=10"}
+        return json.loads(self.cluster.http(self.cluster.ports[number % NODES], "POST", "/", self.body, headers)[2])
+
+
+def addition(table, amount=1):
+    return {"TableName": table.name, "Key": typed(pk="a"), "UpdateExpression": "ADD n :n", **values(n=amount)}
+
+
+def add(cluster, table, **more):
+    return Call(cluster, "UpdateItem", ReturnValues="ALL_NEW", **addition(table), **more)
+
+
+@pytest.mark.parametrize("others", [0, MANY])
+@pytest.mark.parametrize("order", [(1, 2, 3), (2, 1, 3), (3, 2, 1)])
+def test_all_attempts_get_the_values_of_the_one_write(cluster, table, order, others):
+    call = add(cluster, table)
+    first = call.attempt(order[0])
+    assert plain(first["Attributes"]) == {"pk": "a", "n": 1}
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: add(cluster, table).attempt(1), range(others)))
+    assert [call.attempt(number) for number in order[1:]] == [first, first]
+    assert table.get(pk="a")["n"] == 1 + others
+
+
+def test_the_winner_of_a_lock_hears_that_it_has_won(cluster, table):
+    lock = {"TableName": table.name, "Item": typed(pk="a"), "ConditionExpression": "attribute_not_exists(pk)"}
+    winner, loser = Call(cluster, "PutItem", **lock), Call(cluster, "PutItem", **lock)
+    assert [winner.attempt(1), winner.attempt(2)] == [{}, {}]
+    assert loser.attempt(2)["__type"].endswith(CONDITION_FAILED)
+    table.delete_item(Key=typed(pk="a"))
+    assert loser.attempt(1)["__type"].endswith(CONDITION_FAILED)
+    assert table.get(pk="a") is None
+
+
+def test_a_delete_and_a_batch_do_not_undo_later_writes(cluster, table):
+    table.put(pk="a", v="old")
+    delete = Call(cluster, "DeleteItem", TableName=table.name, Key=typed(pk="a"), ReturnValues="ALL_OLD")
+    puts = [{"PutRequest": {"Item": typed(pk=key, v="batch")}} for key in "bc"]
+    batch = Call(cluster, "BatchWriteItem", RequestItems={table.name: puts})
+    answers = [delete.attempt(1), batch.attempt(1)]
+    assert [table.get(pk=key) for key in "abc"] == [None, {"pk": "b", "v": "batch"}, {"pk": "c", "v": "batch"}]
+    for key in "abc":
+        table.put(pk=key, v="later")
+    assert [delete.attempt(2), batch.attempt(2)] == answers
+    assert [table.get(pk=key)["v"] for key in "abc"] == ["later"] * 3
+
+
+def test_a_transaction_without_a_token_and_a_statement_count_once(cluster, table):
+    transaction = Call(cluster, "TransactWriteItems", TransactItems=[{"Update": addition(table)}])
+    statement = Call(cluster, "ExecuteStatement", Statement=f"""UPDATE "{table.name}" SET n = n + 10 WHERE pk = 'a'""")
+    for call in (transaction, statement):
+        first = call.attempt(1)
+        assert "__type" not in first and call.attempt(2) == first
+    assert table.get(pk="a")["n"] == 11
+
+
+def test_another_request_with_the_same_name_is_another_call(cluster, table):
+    for amount in (1, 10):
+        assert Call(cluster, "UpdateItem", name="same", **addition(table, amount)).attempt(2) == {}
+    assert table.get(pk="a")["n"] == 11
+
+
+def test_a_busy_item_refuses_no_retry(cluster, table):
+    calls = 1_100
+    with ThreadPoolExecutor(16) as pool:
+        answers = pool.map(lambda _: add(cluster, table).attempt(2), range(calls))
+        assert sorted(plain(answer["Attributes"])["n"] for answer in answers) == list(range(1, calls + 1))
