@@ -85,6 +85,10 @@ class Cluster:
             config=CONFIG,
         )
 
+    def dev_command(self, *options):
+        ports = ["--base-port", str(self.base_port), "--dynamodb-port", str(self.ports[0])]
+        return [self.program, "dev", "--dynamodb", "--dir", str(self.folder), *ports, *options]
+
     def command(self, *words):
         login = ["--ca-file", self.ca_file, "--token-file", self.token_file] if self.ca_file else []
         return [self.program, "--endpoints", f"127.0.0.1:{self.base_port}", *login, *words]
@@ -124,9 +128,9 @@ class Cluster:
         status, _, answer = self.http(self.ports[0], "POST", "/", body, headers)
         return status, json.loads(answer).get("__type", "").rpartition("#")[2]
 
-    def metrics(self):
-        """The series of the first node, with their values."""
-        lines = self.http(self.base_port + 2, "GET", "/metrics")[2].decode().splitlines()
+    def metrics(self, node=0):
+        """The series of a node, with their values."""
+        lines = self.http(self.base_port + 10 * node + 2, "GET", "/metrics")[2].decode().splitlines()
         samples = (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
         return {series: float(value) for series, value in samples}
 
@@ -146,7 +150,5 @@ def started(program, *options, variables=()):
     """Runs a cluster with further options of `quoral dev`, and with variables as `NAME=VALUE`."""
     with tempfile.TemporaryDirectory(prefix="quoral-dynamodb-") as folder:
         cluster = Cluster(program, pathlib.Path(folder), "--secure" in options)
-        ports = ["--base-port", str(cluster.base_port), "--dynamodb-port", str(cluster.ports[0])]
-        command = ["env", *variables, program, "dev", "--dynamodb", "--dir", folder, *ports, *options]
-        with servers.running(command, b"ready"):
+        with servers.running(["env", *variables, *cluster.dev_command(*options)], b"ready"):
             yield cluster
