@@ -489,13 +489,15 @@ impl Client {
             };
             let sent = pin!(timeout_at(deadline, send(attempt)));
             // A check that is left runs beside the request. If it fails, the next request makes a new connection.
-            let error = match join(OptionFuture::from(check), sent).await.1 {
-                Ok(Ok(())) => {
+            let outcome = join(OptionFuture::from(check), sent).await.1;
+            let error = match (connection.wrong_port(&endpoint.address), outcome) {
+                (Some(error), _) => error,
+                (None, Ok(Ok(()))) => {
                     endpoint.note_success();
                     return Ok(());
                 }
-                Ok(Err(error)) => error.into_error(&endpoint.address, op),
-                Err(_) => Error::no_answer(&endpoint.address, op),
+                (None, Ok(Err(error))) => error.into_error(&endpoint.address, op),
+                (None, Err(_)) => Error::no_answer(&endpoint.address, op),
             };
             if self.shared.login.has_newer_token(&error) && take(&mut may_log_in_again) {
                 continue;

@@ -5,8 +5,8 @@
 //! a channel gets one socket only, and the endpoint makes a new connection, with a new check, in its place.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::liveness::{LiveSocket, Patience};
 use crate::proto::{IdentifyRequest, IdentifyResponse, LayoutRequest};
+use crate::tls::WHICH_PORT;
 use crate::traffic::{Metered, Traffic};
 
 /// The time to wait for one connection, unless half of the silence limit is longer.
@@ -57,6 +58,7 @@ struct State {
     /// Whether the check has passed, and need not be repeated.
     is_checked: AtomicBool,
     has_failed_check: AtomicBool,
+    first_byte: Arc<OnceLock<u8>>,
     /// When the last check ended, and how. It is locked during a check, so all requests that wait get its outcome.
     last_check: Mutex<Option<(Instant, Result<(), Error>)>>,
 }
@@ -95,6 +97,18 @@ impl Connection {
         error.reached == Reached::Nobody && self.state.is_closed.load(Ordering::Acquire)
     }
 
+    /// The error for each request, if the other end has answered in another protocol. HTTP/2 begins with a zero.
+    pub fn wrong_port(&self, address: &str) -> Option<Error> {
+        let protocol = match self.state.first_byte.get()? {
+            b'H' => "HTTP/1, like a node's HTTP and DynamoDB ports",
+            b'-' => "the Redis protocol",
+            _ => return None,
+        };
+        Some(Error::unreachable(format!(
+            "{address}: this port speaks {protocol}, and not gRPC. {WHICH_PORT}"
+        )))
+    }
+
     /// Whether [`Connection::check`] has passed, and need not be called again.
     pub fn is_checked(&self) -> bool {
         self.state.is_checked.load(Ordering::Acquire)
@@ -115,7 +129,9 @@ impl Connection {
                 Err(status) if is_denied_by_node(&status) => Ok(false),
                 // A proxy may allow only the service `Kv`. The client can't tell the cluster then.
                 Err(status) if is_forbidden(status.code()) => Ok(true),
-                Err(status) => Err(Error::from_status(address, &status, Op::Read)),
+                Err(status) => Err(self
+                    .wrong_port(address)
+                    .unwrap_or_else(|| Error::from_status(address, &status, Op::Read))),
             };
             self.state.is_checked.store(is_final == Ok(true), Ordering::Release);
             self.state.has_failed_check.store(is_final.is_err(), Ordering::Release);
@@ -196,6 +212,7 @@ impl Service<Uri> for OneSocket {
         let traffic = self.traffic.clone();
         let patience = self.patience;
         let login = self.state.login.clone();
+        let first_byte = self.state.first_byte.clone();
         Box::pin(async move {
             let tcp = connected.await?.into_inner();
             // TLS lies below the live socket, because heartbeats are frames of HTTP/2.
@@ -203,7 +220,7 @@ impl Service<Uri> for OneSocket {
                 Some(tls) => Box::new(tls.connect(&host, tcp).await?),
                 None => Box::new(tcp),
             };
-            Ok(TokioIo::new(LiveSocket::new(Metered { socket, traffic }, Some(patience))))
+            Ok(TokioIo::new(LiveSocket::new(Metered { socket, traffic, first_byte }, Some(patience))))
         })
     }
 }

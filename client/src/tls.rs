@@ -30,7 +30,7 @@ const FORBIDDEN_MODE: u32 = 0o027;
 const PEER_NAME: &str = "peer.quoral.invalid";
 /// Offered as a protocol, this asks a node with `security.cert_file` for its certificate from the cluster key.
 const TRUSTS_ONLY_KEY: &[u8] = b"quoral-cluster-key";
-const WHICH_PORT: &str = "Is it the node's port for clients? That is `listen.client`, by default 7400";
+pub const WHICH_PORT: &str = "Is it the node's port for clients? That is `listen.client`, by default 7400";
 
 /// The PEM files of a client.
 #[derive(Debug, Clone, Default)]

@@ -5,7 +5,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ impl Traffic {
 pub struct Metered<S> {
     pub socket: S,
     pub traffic: Arc<Traffic>,
+    /// It shows which protocol the other end speaks.
+    pub first_byte: Arc<OnceLock<u8>>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
@@ -73,6 +75,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.socket).poll_read(cx, buffer);
         if buffer.filled().len() > before {
+            self.first_byte.get_or_init(|| buffer.filled()[before]);
             self.traffic.note_read(buffer.filled().len() - before);
         }
         outcome

@@ -16,7 +16,7 @@
 //! 5. A port that requires logins keeps a connection only after its login, and has few permits for those on trial. When
 //!    these are taken, a new connection waits until the oldest one has had `FAIR_TRIAL`. So many honest clients that
 //!    come at once don't close each other's connections.
-//! 6. A TLS handshake runs in a task of its own, so a slow one holds up no other connection.
+//! 6. The TLS handshake and the check for a wrong port run in a task of their own, so a slow client holds up no other one.
 
 use std::future::Future;
 use std::io;
@@ -34,6 +34,7 @@ use tokio::time::Instant;
 use super::permit::{ConnectionPermit, Trials};
 use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
+use super::wrong_port;
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
 use crate::types::limits::STRANGER_CONNECTIONS;
 
@@ -123,13 +124,15 @@ impl BoundedListener {
         let accept = async move {
             while !send.is_closed() {
                 let connection = self.accept().await;
-                let Some(tls) = tls.clone() else {
-                    let _ = send.send(connection).await;
-                    continue;
-                };
-                let (send, port) = (send.clone(), self.port);
+                let (send, port, tls) = (send.clone(), self.port, tls.clone());
                 tokio::spawn(async move {
-                    if let Some(connection) = tls.accept(port, connection).await {
+                    let connection = match tls {
+                        Some(tls) => tls.accept(port, connection).await,
+                        None => Some(connection),
+                    };
+                    if let Some(connection) = connection
+                        && let Some(connection) = wrong_port::check(port, connection).await
+                    {
                         let _ = send.send(connection).await;
                     }
                 });

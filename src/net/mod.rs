@@ -2,7 +2,7 @@
 //!
 //! [`transport`] is the only file that opens sockets. Everything else uses its traits, so the simulator can
 //! replace the network. [`connections`] limits the connections of a port, because each one needs an open file
-//! that the storage may need. [`tls`] encrypts all of it.
+//! that the storage may need. [`tls`] encrypts all of it. [`wrong_port`] answers clients that need another port.
 
 pub mod connections;
 pub mod gathering;
@@ -11,3 +11,4 @@ pub mod permit;
 pub mod samples;
 pub mod tls;
 pub mod transport;
+pub mod wrong_port;

@@ -11,7 +11,9 @@ use super::permit::ClientPermit;
 use super::problem::Problem;
 use super::server::Routes;
 use crate::net::transport::BoxFuture;
+use crate::net::wrong_port::Visitor;
 use crate::security::login::Caller;
+use crate::telemetry::process::Port;
 
 pub struct HttpRoutes {
     /// Each request for these has its `Caller` as an extension.
@@ -34,6 +36,11 @@ impl Routes for HttpRoutes {
                 (true, None) => {
                     let why = "this node serves no keys by HTTP: its configuration needs `api = true` in the section [http]";
                     Problem::new(StatusCode::NOT_FOUND, why).into_response()
+                }
+                (false, _) if request.headers().contains_key("x-amz-target") => {
+                    let json = Visitor::Dynamodb.json_error(Port::Http);
+                    (StatusCode::BAD_REQUEST, [(header::CONTENT_TYPE, "application/json")], json)
+                        .into_response()
                 }
                 (false, _) => {
                     request.extensions_mut().insert(caller);

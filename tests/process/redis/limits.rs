@@ -20,7 +20,7 @@ fn a_frame_that_is_too_large_or_no_command_is_refused_before_it_has_arrived() {
         ("*2000000000\r\n", "-ERR the command has", false),
         ("*1\r\n*1\r\n*1\r\n", "-ERR Protocol error: expected '$', got '*'", true),
         ("*1\r\n$99999999999\r\n", "-ERR Protocol error: invalid bulk length", true),
-        ("POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 1\r\n", "-ERR this port speaks the Redis protocol", true),
+        ("POST /\r\nHost: x\r\n\r\nSET a 1\r\n", "-ERR this port speaks the Redis protocol", true),
     ] {
         let mut client = connect();
         client.send(bytes.as_bytes());
