@@ -6,6 +6,7 @@ pub mod config;
 pub mod dev;
 pub mod give_up;
 pub mod inspect;
+mod other_tools;
 pub mod serve;
 
 use std::ffi::OsString;
@@ -135,11 +136,13 @@ fn run(arguments: &[OsString], shell: Option<&Global>) -> Exit {
     let cli = match Cli::parse_line(arguments, shell) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && (wants_json(arguments) || shell.is_some_and(Global::json)) => {
-            // The lines up to the first empty one say what is wrong. The usage follows.
+            // The lines up to the first empty one say what is wrong. Tips and the usage follow.
             let text = error.to_string();
             let what =
                 text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect::<Vec<_>>().join(" ");
-            CliError::usage(what.trim_start_matches("error: ")).print(Output::Json);
+            let tips = text.lines().filter_map(|line| line.strip_prefix("  tip: "));
+            let parts: Vec<&str> = [what.trim_start_matches("error: ")].into_iter().chain(tips).collect();
+            CliError::usage(parts.join("; ")).print(Output::Json);
             return Exit::Usage;
         }
         // The error repeats an argument, which may come from a script. If clap printed it, escape sequences would
@@ -169,11 +172,12 @@ impl Cli {
         // `quoral help --help` shows the same as `quoral help`. Without this it would be an error.
         let is_help = arguments.get(1).is_some_and(|verb| verb == "help");
         let is_needless = |argument: &&OsString| is_help && (*argument == "--help" || *argument == "-h");
-        let arguments = arguments.iter().filter(|argument| !is_needless(argument));
-        let matches = Cli::command().try_get_matches_from(arguments.clone()).map_err(|error| {
+        let needed = arguments.iter().filter(|argument| !is_needless(argument));
+        let matches = Cli::command().try_get_matches_from(needed.clone()).map_err(|error| {
             // The usage in an error would name each option that a variable sets, as if it were required.
             let without_variables = Cli::command().mut_args(|option| option.env(None));
-            without_variables.try_get_matches_from(arguments).err().unwrap_or(error)
+            let error = without_variables.try_get_matches_from(needed).err().unwrap_or(error);
+            other_tools::add_tip(error, &Cli::command(), arguments)
         })?;
         let mut cli = Cli::from_arg_matches(&matches)?;
         if let Some(shell) = shell {
