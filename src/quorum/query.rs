@@ -248,7 +248,7 @@ impl Query {
                 Ok(_) => need.counted += 1,
             }
         }
-        self.refusals.extend(why.map(|why| Refusal { node, why: why.into() }));
+        self.refusals.extend(why.map(|why| Refusal { node, name: node.to_string(), why: why.into() }));
         self.ahead = answer.as_ref().is_ok_and(|listing| listing.map > map).then_some(node).or(self.ahead);
         self.listings.extend(answer);
         self.plan

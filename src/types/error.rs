@@ -120,6 +120,8 @@ impl fmt::Display for Cause {
 pub struct Refusal {
     /// The replica that refused.
     pub node: NodeId,
+    /// Its name, or its id if the name is not known.
+    pub name: String,
     /// The reason that the replica gave.
     pub why: String,
 }
@@ -220,7 +222,7 @@ impl Failure {
     pub fn problem(&self) -> String {
         let problem = self.text.clone().unwrap_or_else(|| self.usual_text());
         let refusals =
-            self.refusals.iter().map(|refusal| format!("; node {}: {}", refusal.node, refusal.why));
+            self.refusals.iter().map(|refusal| format!("; node {}: {}", refusal.name, refusal.why));
         problem + &refusals.collect::<String>()
     }
 
@@ -399,14 +401,14 @@ mod tests {
 
     #[test]
     fn the_text_of_a_missing_quorum_lists_each_refusal_with_its_reason() {
-        let refusal = |node, why: &str| Refusal { node: NodeId(node), why: why.into() };
+        let refusal =
+            |node, why: &str| Refusal { node: NodeId(node), name: format!("n{node}"), why: why.into() };
         let refusals = [refusal(1, "storage: the disk is full"), refusal(2, "its clock is behind")].into();
         let failed = Failure { refusals, ..failure(Cause::TooFewAcks, Applied::Maybe, [2, 1, 3]) };
         assert_eq!(
             failed.to_string(),
-            "1 of 2 needed replicas answered in time; node 0000000000000001: storage: the disk is full; node \
-             0000000000000002: its clock is behind; the write may have been applied, or may still be applied \
-             later"
+            "1 of 2 needed replicas answered in time; node n1: storage: the disk is full; node n2: its clock is \
+             behind; the write may have been applied, or may still be applied later"
         );
     }
 }

@@ -465,7 +465,7 @@ fn too_few_votes(
         alive: count(map.voters().filter(|id| !silent.contains(id)).count()),
         layout_version: map.layout.version,
         silent,
-        refusals: [Refusal { node: me, why: why.into() }].into(),
+        refusals: [Refusal { node: me, name: map.name_of(me), why: why.into() }].into(),
     }
 }
 

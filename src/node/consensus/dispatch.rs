@@ -119,10 +119,10 @@ impl Consensus {
                 Effect::Finish(ForwardOutcome::Failed(failure)) => return Err(*failure),
                 Effect::Finish(ForwardOutcome::Unknown(node)) => {
                     let unknown = Failure { silent: vec![node], ..self.no_majority(route, Applied::Maybe) };
-                    return Err(refusals.explain(unknown));
+                    return Err(refusals.explain(unknown, &route.map));
                 }
                 Effect::Finish(ForwardOutcome::NotTaken { .. }) => {
-                    return Err(refusals.explain(self.no_majority(route, Applied::No)));
+                    return Err(refusals.explain(self.no_majority(route, Applied::No), &route.map));
                 }
             };
             if let Command::Write(write) | Command::Hold { write, .. } = &mut command {

@@ -479,6 +479,6 @@ impl RunningKey {
         failure.silent = self.route.homes.iter().copied().filter(|node| !agreed.contains(node)).collect();
         let mut reasons = Refusals::default();
         refusals.iter().for_each(|(node, why)| reasons.add(*node, why));
-        reasons.explain(failure)
+        reasons.explain(failure, &self.route.map)
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::ring::layout::ClusterMap;
 use crate::rpc::link::NoAnswer;
 use crate::types::error::{Cause, Failure, Refusal};
 use crate::types::ids::NodeId;
@@ -33,10 +34,14 @@ impl Refusals {
         }
     }
 
-    /// Adds the reasons to a failure.
-    pub fn explain(&self, failure: Failure) -> Failure {
-        let refusals = self.0.iter().map(|(node, why)| Refusal { node: *node, why: why.clone() }).collect();
-        Failure { refusals, ..failure }
+    /// Adds the reasons to a failure. `map` has the names of the replicas.
+    pub fn explain(&self, failure: Failure, map: &ClusterMap) -> Failure {
+        let refusal = |(node, why): (&NodeId, &String)| Refusal {
+            node: *node,
+            name: map.name_of(*node),
+            why: why.clone(),
+        };
+        Failure { refusals: self.0.iter().map(refusal).collect(), ..failure }
     }
 }
 
@@ -54,8 +59,8 @@ mod tests {
         refusals.note(NodeId(3), &Ok(()));
         refusals.note(NodeId(4), &Err::<(), _>(NoAnswer::Lost));
         refusals.add_own(NodeId(1), Cause::Storage("the disk is full".into()));
-        let failure = refusals.explain(Failure::early(Cause::TooFewAcks));
-        let kept: Vec<(u64, &str)> = failure.refusals.iter().map(|r| (r.node.0, &*r.why)).collect();
-        assert_eq!(kept, [(1, "storage: the disk is full"), (2, &*"é".repeat(CHARS_MAX))]);
+        let failure = refusals.explain(Failure::early(Cause::TooFewAcks), &crate::ring::samples::map(4));
+        let kept: Vec<(&str, &str)> = failure.refusals.iter().map(|r| (&*r.name, &*r.why)).collect();
+        assert_eq!(kept, [("n1", "storage: the disk is full"), ("n2", &*"é".repeat(CHARS_MAX))]);
     }
 }

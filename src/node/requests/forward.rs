@@ -27,7 +27,8 @@ impl Coordinator {
             self.me,
             "the write was forwarded to this node, which is no home replica by its cluster map",
         );
-        refusals.explain(self.unanswered(route, w, Cause::Unavailable, Applied::No, route.homes.to_vec()))
+        let failure = self.unanswered(route, w, Cause::Unavailable, Applied::No, route.homes.to_vec());
+        refusals.explain(failure, &route.map)
     }
 
     /// Forwards a write, and returns the outcome.
@@ -64,7 +65,7 @@ impl Coordinator {
                 }
                 Effect::Finish(ForwardOutcome::NotTaken { out_of_time }) => {
                     out_of_time.iter().for_each(|node| refusals.add(*node, "no time was left to ask it"));
-                    return Err(refusals.explain(not_taken()));
+                    return Err(refusals.explain(not_taken(), &route.map));
                 }
             };
             // The other node gets an earlier deadline, which must not make the request id seem older.

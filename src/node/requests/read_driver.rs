@@ -242,7 +242,7 @@ impl<R: Reading> RunningRead<R> {
         std::mem::take(&mut self.trace).stop(now);
         let reply = self.reply.take().expect("a read has one outcome");
         // The client may have gone.
-        let _ = reply.send(result.map_err(|failure| self.refusals.explain(failure)));
+        let _ = reply.send(result.map_err(|failure| self.refusals.explain(failure, &node.map.borrow())));
     }
 
     fn trace_event(&self, me: NodeId, event: &Event<R::Answer>, now: Mono) {

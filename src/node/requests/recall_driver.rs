@@ -137,7 +137,7 @@ impl Coordinator {
                 // Also with a smaller `w`, a majority has to answer.
                 let needed = write.w.max(write.route.keyspace.n / 2 + 1);
                 let failure = self.unanswered(write.route, needed, Cause::Unavailable, Applied::No, homes);
-                return Err(refusals.explain(failure));
+                return Err(refusals.explain(failure, &write.route.map));
             }
             let until = lists.iter().filter_map(|list| match list.last {
                 Effect::Arm(until) => Some(until),

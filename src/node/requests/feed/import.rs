@@ -140,12 +140,9 @@ impl Coordinator {
         let Some((received, required)) = shortfall(&acks) else { return Ok(()) };
         let mut refusals = Refusals::default();
         problems.iter().for_each(|(node, problem)| refusals.add(*node, problem));
-        Err(refusals.explain(Failure {
-            applied: Applied::Maybe,
-            required,
-            received,
-            ..Failure::early(Cause::TooFewAcks)
-        }))
+        let failure =
+            Failure { applied: Applied::Maybe, required, received, ..Failure::early(Cause::TooFewAcks) };
+        Err(refusals.explain(failure, &route.map))
     }
 
     fn store_at(

@@ -84,11 +84,8 @@ impl Coordinator {
             let required = owners_for_mark(list.quorum).into();
             let received = list.nodes.iter().filter(|node| pages.contains_key(node)).count() as u32;
             if received < required {
-                return Err(refusals.explain(Failure {
-                    required,
-                    received,
-                    ..Failure::early(Cause::TooFewAcks)
-                }));
+                let failure = Failure { required, received, ..Failure::early(Cause::TooFewAcks) };
+                return Err(refusals.explain(failure, &route.map));
             }
         }
         Ok(pages)

@@ -64,7 +64,7 @@ impl RunningPut {
                 self.reply(now, Ok(PutEnd::Stored(done)));
             }
             Effect::Reply(Err(failure)) => {
-                let failure = self.refusals.explain(failure);
+                let failure = self.refusals.explain(failure, &self.route.map);
                 self.reply(now, Err(failure));
             }
             Effect::Repeated { stamp, is_final } => self.reply(now, Ok(PutEnd::Repeated { stamp, is_final })),
