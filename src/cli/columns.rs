@@ -1,15 +1,18 @@
 //! Lays text out for people: tables, lines that fit into the width of a terminal, and sizes.
 
 pub use crate::report::status::words::{count, show_state};
+use crate::text::escape::{one_line, printable};
 
 /// How wide the text is at most that people read at a terminal.
 pub const WIDTH: usize = 80;
 
 /// Formats a table for people. Each column is as wide as its widest cell, and two spaces separate the
-/// columns.
+/// columns. Control characters are escaped.
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
-    for row in rows {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| one_line(cell)).collect()).collect();
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
@@ -19,7 +22,7 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
         format!("{}\n", padded.join("  ").trim_end())
     };
     let mut text = line(&mut head.iter().copied());
-    for row in rows {
+    for row in &rows {
         text.push_str(&line(&mut row.iter().map(String::as_str)));
     }
     text
@@ -44,6 +47,7 @@ pub fn table_within(width: usize, head: &[&str], rows: &[Vec<String>]) -> String
 /// between backticks stay whole, so that they can be copied.
 pub fn wrap(width: usize, text: &str) -> String {
     const HARD_SPACE: &str = "\u{a0}";
+    let text = printable(text);
     let parts = text.split('`').enumerate();
     let kept = parts.map(|(at, part)| if at % 2 == 1 { part.replace(' ', HARD_SPACE) } else { part.into() });
     let options = textwrap::Options::new(width).subsequent_indent("  ").break_words(false);

@@ -7,6 +7,7 @@
 //! 1. Logging never waits and never fails. If the queue is full, the line is lost.
 //! 2. If a line can't be written, it is lost, and the next one is tried.
 //! 3. Lost lines are counted. As soon as the log can be written again, it says how many were lost.
+//! 4. Apart from line feeds, no character on which a terminal acts is written. It becomes `\uHHHH`, which means the same in JSON.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
@@ -16,6 +17,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 
 use super::process::{LOG_LINES_LOST, PANICS};
+use crate::types::characters::is_active;
 use crate::types::limits::LOG_LINES;
 
 /// How long a process that ends waits until its last log lines are written.
@@ -115,13 +117,25 @@ fn write_all(mut output: impl Write, entries: &Receiver<Entry>, counter: &Counte
             // The last line may have been written only in part. So a new line is begun.
             some => output.write_all(format!("\n{}\n", gap(some)).as_bytes()),
         };
-        match gap.and_then(|()| output.write_all(&line)) {
+        match gap.and_then(|()| output.write_all(escaped(&line).as_bytes())) {
             Ok(()) => reported = lost,
             Err(_) => {
                 counter.inc();
             }
         }
     }
+}
+
+fn escaped(line: &[u8]) -> String {
+    let mut text = String::with_capacity(line.len());
+    for c in String::from_utf8_lossy(line).chars() {
+        if c != '\n' && is_active(c) {
+            text.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            text.push(c);
+        }
+    }
+    text
 }
 
 #[cfg(test)]

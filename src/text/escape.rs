@@ -13,6 +13,8 @@ use std::io;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
+use crate::types::characters::is_active;
+
 /// Writes `bytes` as escaped text.
 pub fn escape(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
@@ -47,11 +49,6 @@ pub fn excerpt(bytes: &[u8]) -> String {
         return escape(bytes);
     }
     format!("{}… ({} bytes)", escape(&bytes[..SHOWN]), bytes.len())
-}
-
-/// Whether a terminal acts on this character instead of showing it. The marks that reorder text count, too.
-fn is_active(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Whether a terminal shows this text as it is, in one line.

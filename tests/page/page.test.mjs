@@ -159,6 +159,8 @@ describe("the page", { concurrency: 2 }, () => {
     await sees(page, "#replicas", `All replicas hold the same version.${MARKUP} is in partition`);
     assert.equal(await page.locator("main script, main img").count(), 0);
     await screenshot(page, "key");
+    await find(page, "a\u009b\u202eb");
+    await sees(page, "#replicas", "a\\xc2\\x9b\\xe2\\x80\\xaeb is in partition");
     await find(page, "\\xff +&%");
     await sees(page, "#replicas", "No home replica has this key.");
     await find(page, MARKUP.replace("<", "\\x3c"));

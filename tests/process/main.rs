@@ -58,6 +58,7 @@ mod overload;
 mod ownership;
 mod peer_limits;
 mod python;
+mod raw_text;
 mod readiness;
 mod redis;
 mod refill;

@@ -4,7 +4,7 @@
 //! and so is the priority for the journal.
 //! The audit log has its own writer, and never passes this file.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ impl Logger {
         let logger = Logger { log, format, repeats: Arc::default() };
         let layer = fmt::layer().without_time().with_writer(logger.clone());
         let layer = match format {
-            LogFormat::Text => layer.with_ansi(io::stderr().is_terminal()).boxed(),
+            // The log escapes all control characters, because it can't tell those of colours from those of users.
+            LogFormat::Text => layer.with_ansi(false).boxed(),
             LogFormat::Json => layer.json().boxed(),
         };
         tracing_subscriber::registry().with(layer.with_filter(levels)).init();
@@ -120,13 +121,14 @@ pub struct EventWriter<'a> {
     logger: &'a Logger,
     priority: Priority,
     is_counted: bool,
+    is_panic: bool,
 }
 
 impl<'a> MakeWriter<'a> for Logger {
     type Writer = EventWriter<'a>;
 
     fn make_writer(&'a self) -> EventWriter<'a> {
-        EventWriter { logger: self, priority: Priority::Info, is_counted: false }
+        EventWriter { logger: self, priority: Priority::Info, is_counted: false, is_panic: false }
     }
 
     /// Whoever turns on `debug` or `trace` needs each of their lines in its place.
@@ -137,13 +139,16 @@ impl<'a> MakeWriter<'a> for Logger {
             Level::INFO => Priority::Info,
             Level::DEBUG | Level::TRACE => Priority::Debug,
         };
-        EventWriter { logger: self, priority, is_counted: *event.level() <= Level::INFO }
+        let is_panic = event.target() == "quoral::telemetry::log";
+        EventWriter { logger: self, priority, is_counted: *event.level() <= Level::INFO, is_panic }
     }
 }
 
 impl Write for EventWriter<'_> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let line = String::from_utf8_lossy(event.trim_ascii_end());
+        // A line feed of a user must not begin what looks like another event. A backtrace keeps its lines.
+        let line = line.replace('\n', if self.is_panic { "\n  " } else { "\\n" });
         let time = now();
         let repeats = &self.logger.repeats;
         if !self.is_counted || repeats.lock().admit(&line, self.priority, &time) {

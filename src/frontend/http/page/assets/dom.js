@@ -1,4 +1,4 @@
-// Builds and updates elements. A string always becomes a text node, and never HTML.
+// Builds and updates elements. A string always becomes a text node, and never HTML, and its control characters are escaped.
 
 /** @import { Level } from "./types.js" */
 /** @typedef {Node | string | false | null | undefined} Leaf */
@@ -6,11 +6,21 @@
 
 const SVG_TAGS = new Set(["svg", "g", "path", "rect", "text", "textPath", "title"]);
 
+/** Control characters that are no white space, and the marks that reorder text. */
+const ACTIVE = /(?![\t\n])[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu;
+
+/** Writes them as the command line does, byte by byte. @param {string} text */
+export function printable(text) {
+  /** @param {number} byte */
+  const hex = (byte) => `\\x${byte.toString(16).padStart(2, "0")}`;
+  return text.replace(ACTIVE, (letter) => Array.from(new TextEncoder().encode(letter), hex).join(""));
+}
+
 /** @param {string} tag @param {Record<string, string | number>} attributes @param {Child[]} children @returns {Element} */
 export function h(tag, attributes = {}, ...children) {
   const element = SVG_TAGS.has(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, String(value));
-  for (const child of children.flat()) if (child) element.append(child);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, printable(String(value)));
+  for (const child of children.flat()) if (child) element.append(typeof child === "string" ? printable(child) : child);
   return element;
 }
 

@@ -1,7 +1,7 @@
 // The busiest keys and keyspaces and the slowest requests, from the JSON of `quoral top`.
 
 import { ask, reasonOf } from "./api.js";
-import { badge, cut, h, muted, prose, table } from "./dom.js";
+import { badge, cut, h, muted, printable, prose, table } from "./dom.js";
 import { duration, latency, names, number } from "./format.js";
 
 /** @typedef {{keyspace: string, key?: string, key_b64?: string, sort?: string, sort_b64?: string, key_hidden?: boolean}} Keyed */
@@ -18,7 +18,7 @@ const BUSY_SHOWN = 10;
 function escaped(text = "", base64) {
   /** @param {string} letter */
   const hex = (letter) => (letter === "\\" ? "\\\\" : `\\x${letter.charCodeAt(0).toString(16).padStart(2, "0")}`);
-  return base64 ? atob(base64).replace(/[^ -~]|\\/g, hex) : text.replace(/[^ -~\x80-\uffff]|\\/g, hex);
+  return base64 ? atob(base64).replace(/[^ -~]|\\/g, hex) : printable(text.replace(/[\t\n\\]/g, hex));
 }
 
 /** @param {Keyed} row */
