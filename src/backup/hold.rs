@@ -75,8 +75,7 @@ pub async fn holds(store: &Store, now: WallMs, releases_expired: bool) -> Result
             Ok(_) => {}
             Err(_) if files(store).await?.iter().all(|(other, _)| other.name != hold.name) => {}
             Err(error) => {
-                let advice =
-                    "If no backup or restore runs, `quoral backup prune --stopped` removes this hold";
+                let advice = "If no backup or restore runs, `quoral backup prune TARGET --keep TIME --stopped` removes this hold";
                 return Err(error.with_advice(advice));
             }
         }

@@ -258,7 +258,7 @@ fn refusal(name: ManifestName, verdict: &Verdict) -> Result<(), BackupError> {
             format!("no newer good backup of keyspace {keyspace:?} would be left. --newest deletes it anyway")
         }
         Verdict::Restored => {
-            "a restore is running or was stopped. If it was abandoned, run `quoral backup prune --stopped`"
+            "a restore is running or was stopped. If it was abandoned, run `quoral backup prune TARGET --keep TIME --stopped`"
                 .into()
         }
         Verdict::Stays | Verdict::Shrinks(_) | Verdict::Goes => return Ok(()),

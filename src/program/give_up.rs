@@ -53,6 +53,7 @@ use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::{KeyspaceId, PartitionId};
 use crate::types::key::Key;
 use crate::types::limits::SCRUB_BYTES;
+use crate::types::policy::Conflicts;
 
 /// Abandon damaged records that have no other replica.
 ///
@@ -249,11 +250,17 @@ fn judge(offline: &Offline, storage_key: Vec<u8>) -> Result<Option<Result<Lost, 
             member.map_or_else(|| id.to_string(), |member| member.name.clone())
         };
         let others: Vec<String> = others.map(name_of).collect();
+        let write = match keyspace.conflicts {
+            Conflicts::Lww | Conflicts::Siblings => {
+                "; if none of them has a version, a new write heals it (`put --w 1`)"
+            }
+            // Such a keyspace refuses `--w 1`.
+            Conflicts::Cas => "",
+        };
         return refuse(
             place,
             format!(
-                "it has other replicas, on {}: once all of them are up, they heal it; if none of them has a \
-                 version, a new write heals it (`put --w 1`)",
+                "it has other replicas, on {}: once all of them are up, they heal it{write}",
                 others.join(", ")
             ),
         );

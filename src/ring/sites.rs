@@ -66,8 +66,10 @@ pub fn check_policy(name: &str, conflicts: Conflicts) -> Result<(), Invalid> {
 pub fn check(keyspace: &Keyspace, has_feed: bool, sites: &Sites) -> Result<(), Invalid> {
     check_policy(&keyspace.name, keyspace.conflicts)?;
     if !has_feed {
-        let problem =
-            format!("of {:?} is needed by its sites: `quoral site remove` comes first", keyspace.name);
+        let problem = format!(
+            "of {0:?} is needed by its sites: `quoral site remove SITE --keyspace {0}` comes first",
+            keyspace.name
+        );
         return Err(Invalid::new("feed", problem));
     }
     Invalid::check_max("keyspace", sites.len(), OTHER_SITES_MAX, "other sites")?;

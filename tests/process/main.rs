@@ -52,6 +52,7 @@ mod members;
 mod metrics;
 #[path = "../rooms/mounts.rs"]
 mod mounts;
+mod next_steps;
 mod offered;
 mod open_files;
 mod overload;

@@ -297,7 +297,7 @@ impl Cluster {
             return Ok(());
         };
         let text = format!(
-            "index {index:?} of {name:?} is in the way of the backup's indexes: run `quoral index drop {index}` first"
+            "index {index:?} of {name:?} is in the way of the backup's indexes: run `quoral index drop {index} --keyspace {name}` first"
         );
         Err(CliError { code: "ALREADY_EXISTS", ..CliError::new(Exit::Conflict, text) })
     }

@@ -174,7 +174,7 @@ impl AddArgs {
             .find(|(link, _)| found.sites.contains_key(link) && found.cluster != local.cluster)
         {
             let problem = format!(
-                "that cluster is the site {0:?}, which is still linked: `quoral site remove {0}` comes first",
+                "that cluster is the site {0:?}, which is still linked: `quoral site remove {0} --keyspace {keyspace}` comes first",
                 linked.name
             );
             return Err(CliError::error(problem));

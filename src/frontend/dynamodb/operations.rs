@@ -109,11 +109,14 @@ pub static OPERATIONS: [Operation; 26] = [
 
 /// What to use in place of the operations that are left out, by a word in their names. The first match counts.
 const ADVICE: [(&[&str], &str); 6] = [
-    (&["Stream"], "`quoral watch` shows the changes of a table"),
-    (&["Backup", "Restore"], "use `quoral backup`"),
+    (
+        &["Stream"],
+        "after `quoral keyspace update TABLE --feed`, `quoral watch --keyspace TABLE` shows the changes of a table",
+    ),
+    (&["Backup", "Restore"], "use `quoral backup create` and `quoral backup restore`"),
     (&["Export", "Import"], "use `quoral dump` and `quoral load --dynamodb`"),
     (&["GlobalTable", "Replica"], "a table lives in one cluster, whose nodes may be in several zones"),
-    (&["Policy"], "`quoral user grant` gives rights on a table"),
+    (&["Policy"], "in a cluster with a key, `quoral user grant` gives rights on a table"),
     (&["Insights"], "`quoral top` shows the busiest keys"),
 ];
 

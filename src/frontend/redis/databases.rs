@@ -72,9 +72,11 @@ pub async fn warn_of_keyspaces(server: &Server) {
         };
         let unfit: Vec<_> = server.databases.iter().filter(is_unfit).collect();
         for name in unfit.iter().filter(|name| !told.contains(*name)) {
-            tracing::warn!(
-                "redis.databases names {name:?}, which is no `cas` keyspace: `quoral keyspace create {name} --conflicts cas` makes one"
-            );
+            let advice = match map.keyspace(name) {
+                Some(_) => "its policy can't be changed, so name another keyspace there".to_owned(),
+                None => format!("`quoral keyspace create {name} --conflicts cas` makes one"),
+            };
+            tracing::warn!("redis.databases names {name:?}, which is no `cas` keyspace: {advice}");
         }
         told = unfit;
         if maps.changed().await.is_err() {

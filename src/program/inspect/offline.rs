@@ -64,7 +64,7 @@ impl Offline {
         act_as_owner_of(path);
         let dir = DataDir::open_existing(path).map_err(|error| match error {
             DataDirError::InUse(_) => CliError::error(format!(
-                "--data-dir: {error}: stop that node first, or leave --data-dir out to ask the cluster"
+                "--data-dir: {error}: stop that node first. Without --data-dir, `quoral inspect record` and the like ask the running cluster"
             )),
             other => CliError::error(format!("--data-dir: {other}")),
         })?;

@@ -90,7 +90,7 @@ async fn a_restore_brings_the_indexes_back() {
     quoral(&other, 0, "index create n --field other");
     assert!(
         quoral(&other, 4, &format!("backup restore {}", place.display()))
-            .contains("`quoral index drop n` first")
+            .contains("`quoral index drop n --keyspace default` first")
     );
     quoral(&other, 0, "put still open");
     assert!(quoral(&other, 4, &format!("backup restore {}", place.display())).contains("is not empty"));

@@ -63,11 +63,11 @@ fn refuse_left_out(fields: &mut Fields<'_>) -> Result<(), BadInput> {
         })
     };
     let what = if is_on("StreamSpecification", "StreamEnabled", &["StreamViewType"])? {
-        "StreamEnabled: `quoral watch` shows the changes of a table"
+        "StreamEnabled: after `quoral keyspace update TABLE --feed`, `quoral watch --keyspace TABLE` shows the changes of a table"
     } else if is_on("SSESpecification", "Enabled", &["SSEType", "KMSMasterKeyId"])? {
         "SSESpecification: encrypt the disks of the nodes"
     } else if fields.has("ResourcePolicy") {
-        "ResourcePolicy: `quoral user grant` gives rights on a table"
+        "ResourcePolicy: in a cluster with a key, `quoral user grant` gives rights on a table"
     } else if fields.has("ReplicaUpdates") {
         "ReplicaUpdates: a table lives in one cluster, whose nodes may be in several zones"
     } else {
