@@ -8,9 +8,9 @@
 //!
 //! 1. A hold is due after [`HOLD_PATIENCE`], or at once if its runner has restarted. Its age counts from when this process first saw it,
 //!    so no wrong clock delays the work.
-//! 2. If a runner does not answer, only the holds from before its silence are due at once. It may still take new holds through the
-//!    other replicas, and otherwise each of its slow attempts would be banned.
-//! 3. The first home replica that answers ends a due hold. The others try a second later, because the first may not list it.
+//! 2. If a runner does not answer, its holds are due at once, up to those from the first second of its silence. A busy cluster is still
+//!    voting on them when the runner is dead. Later holds show that it reaches other replicas, and its slow attempts must not all be banned.
+//! 3. The first home replica that answers ends a due hold. The others try a quarter of a second later, because the first may not list it.
 //! 4. A hold has one try at a time, and the pause between its tries grows with its age.
 //!
 //! Caveat: a copy from a hint or a repair changes no pointer. So the list can have a hold that has ended, or lack one. But a decided
@@ -26,8 +26,10 @@ use crate::types::limits::{HOLD_LOOK, HOLD_PATIENCE};
 use crate::types::time::Mono;
 use crate::version::cas::holder::{AttemptId, Holder, RunBy};
 
-/// Rule 3.
-const OTHERS_AFTER: Duration = Duration::from_secs(1);
+/// Rule 2.
+const LATE_VOTES: Duration = Duration::from_secs(1);
+/// Rule 3. Until then a transaction on many of the held keys waits at each of them.
+const OTHERS_AFTER: Duration = Duration::from_millis(250);
 /// The longest pause of rule 4.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The tag and the attempt.
@@ -147,7 +149,7 @@ impl SilentRunners {
     ) -> bool {
         let is_left = listed.run_by.is_some_and(|run_by| match presence_of(run_by.node) {
             Presence::Answers(process) => process != Some(run_by.process),
-            Presence::Silent => listed.since < *self.0.entry(run_by.node).or_insert(now),
+            Presence::Silent => listed.since < *self.0.entry(run_by.node).or_insert(now) + LATE_VOTES,
         });
         let due = if is_left { listed.since } else { listed.since + HOLD_PATIENCE };
         due + OTHERS_AFTER <= now || (due <= now && is_first())
