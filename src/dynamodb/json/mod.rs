@@ -5,12 +5,15 @@
 
 mod reader;
 
+use std::fmt;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use self::reader::Flag;
 use self::reader::Reader;
 use super::error::BadInput;
 use super::limits::{ITEM_BYTES, ITEM_JSON_BYTES, OPERAND_BYTES};
@@ -76,6 +79,17 @@ impl Value {
     }
 }
 
+/// The text that stands for a scalar in its JSON.
+impl fmt::Display for Scalar {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Scalar::String(text) => f.write_str(text),
+            Scalar::Number(number) => write!(f, "{number}"),
+            Scalar::Binary(bytes) => f.write_str(&STANDARD.encode(bytes)),
+        }
+    }
+}
+
 fn write_string(text: &str, out: &mut Vec<u8>) {
     serde_json::to_writer(out, text).expect("a Vec takes any text");
 }
@@ -83,8 +97,7 @@ fn write_string(text: &str, out: &mut Vec<u8>) {
 fn write_scalar(scalar: &Scalar, out: &mut Vec<u8>) {
     match scalar {
         Scalar::String(text) => write_string(text, out),
-        Scalar::Number(number) => write_string(&number.to_string(), out),
-        Scalar::Binary(bytes) => write_string(&STANDARD.encode(bytes), out),
+        Scalar::Number(_) | Scalar::Binary(_) => write_string(&scalar.to_string(), out),
     }
 }
 

@@ -5,7 +5,9 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
+};
 
 use crate::dynamodb::error::{BadInput, echo};
 use crate::dynamodb::limits::{ATTRIBUTE_NAME_BYTES, NESTING};
@@ -17,7 +19,7 @@ const MEMBERS_SHOWN: usize = 20;
 
 /// The name of a type, as in `{"S": …}`.
 #[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
+#[serde(field_identifier, rename_all = "UPPERCASE")]
 enum Tag {
     S,
     N,
@@ -29,6 +31,40 @@ enum Tag {
     Ss,
     Ns,
     Bs,
+    /// Amazon ignores such a member.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A boolean. Amazon also takes some words for one, and clients have relied on that.
+pub struct Flag(pub bool);
+
+struct FlagOrWord;
+
+impl<'de> Deserialize<'de> for Flag {
+    fn deserialize<D: Deserializer<'de>>(parser: D) -> Result<Flag, D::Error> {
+        parser.deserialize_any(FlagOrWord)
+    }
+}
+
+impl Visitor<'_> for FlagOrWord {
+    type Value = Flag;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a boolean")
+    }
+
+    fn visit_bool<E>(self, is_set: bool) -> Result<Flag, E> {
+        Ok(Flag(is_set))
+    }
+
+    fn visit_str<E: Error>(self, word: &str) -> Result<Flag, E> {
+        match echo(word).to_ascii_lowercase().as_str() {
+            "true" | "yes" | "1" => Ok(Flag(true)),
+            "false" | "no" | "0" => Ok(Flag(false)),
+            _ => Err(E::invalid_value(Unexpected::Str(echo(word)), &self)),
+        }
+    }
 }
 
 pub struct Reader {
@@ -185,15 +221,15 @@ impl<'de> Visitor<'de> for Content<'_> {
         reader.count(match tag {
             Tag::Bool | Tag::Null => 1,
             Tag::L | Tag::M => CONTAINER_BYTES,
-            Tag::S | Tag::N | Tag::B | Tag::Ss | Tag::Ns | Tag::Bs => 0,
+            Tag::S | Tag::N | Tag::B | Tag::Ss | Tag::Ns | Tag::Bs | Tag::Unknown => 0,
         })?;
         Ok(Some(match tag {
             Tag::S => Value::Scalar(reader.scalar(ScalarType::String, String::deserialize(parser)?)?),
             Tag::N => Value::Scalar(reader.scalar(ScalarType::Number, String::deserialize(parser)?)?),
             Tag::B => Value::Scalar(reader.scalar(ScalarType::Binary, String::deserialize(parser)?)?),
-            Tag::Bool => Value::Bool(bool::deserialize(parser)?),
+            Tag::Bool => Value::Bool(Flag::deserialize(parser)?.0),
             Tag::Null => {
-                if !bool::deserialize(parser)? {
+                if !Flag::deserialize(parser)?.0 {
                     let problem = "Null attribute value types must have the value of true";
                     return Err(reader.refuse(BadInput::parameter(problem)));
                 }
@@ -204,6 +240,7 @@ impl<'de> Visitor<'de> for Content<'_> {
             Tag::Ss => Value::Set(parser.deserialize_seq(Members(reader, ScalarType::String))?),
             Tag::Ns => Value::Set(parser.deserialize_seq(Members(reader, ScalarType::Number))?),
             Tag::Bs => Value::Set(parser.deserialize_seq(Members(reader, ScalarType::Binary))?),
+            Tag::Unknown => return IgnoredAny::deserialize(parser).map(|_| None),
         }))
     }
 }
@@ -269,11 +306,6 @@ fn check_set(kind: ScalarType, sorted: &[Scalar]) -> Result<(), BadInput> {
     if sorted.is_sorted_by(|a, b| a < b) {
         return Ok(());
     }
-    let text = |member: &Scalar| match member {
-        Scalar::String(text) => text.clone(),
-        Scalar::Number(number) => number.to_string(),
-        Scalar::Binary(bytes) => STANDARD.encode(bytes),
-    };
-    let shown = Vec::from_iter(sorted.iter().take(MEMBERS_SHOWN).map(text)).join(", ");
+    let shown = Vec::from_iter(sorted.iter().take(MEMBERS_SHOWN).map(Scalar::to_string)).join(", ");
     Err(BadInput::parameter(format!("Input collection [{}] contains duplicates.", echo(&shown))))
 }

@@ -1,7 +1,10 @@
 //! Reads the parameters of a request.
 //!
-//! A parameter stays raw JSON until the operation asks for it with a type and a limit. A parameter that is never asked for is an
-//! error, so one that Amazon adds later can't be ignored by accident. A parameter that is `null` counts as missing.
+//! A parameter stays raw JSON until the operation asks for it with a type and a limit. A parameter that is `null` counts as
+//! missing, and of one that is given twice the last counts.
+//!
+//! Amazon ignores members that are not parameters, and clients that write their own JSON rely on that. So a member that is never asked
+//! for is ignored too, unless it is in [`LEFT_OUT`]. A test compares that list with the API model of boto3.
 
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
@@ -11,12 +14,25 @@ use serde::de::{Deserializer as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::json::Flag;
 use crate::dynamodb::value::Item;
 use crate::types::limits::LONG_NAME_BYTES;
 use crate::types::policy::check_long_name;
 
-/// No object of the API has more parameters.
-const PARAMETERS_MAX: usize = 32;
+/// The members of an object of parameters. No object of the API has a quarter as many.
+const PARAMETERS_MAX: usize = 128;
+/// Amazon's parameters for features that Quoral does not have. To ignore one would be to promise its effect.
+const LEFT_OUT: [&str; 9] = [
+    "DisassociationProtectionEnabled",
+    "GlobalTableSettingsReplicationMode",
+    "GlobalTableSourceArn",
+    "GlobalTableWitnessUpdates",
+    "MultiRegionConsistency",
+    "ReplicaUpdates",
+    "ResourcePolicy",
+    "VectorIndexUpdates",
+    "VectorIndexes",
+];
 /// The shortest name of a table or an index.
 pub const NAME_BYTES_MIN: usize = 3;
 const ARN_BYTES: usize = 1_024;
@@ -155,11 +171,12 @@ impl<'a> Field<'a> {
     }
 
     pub fn flag(self) -> Result<bool, BadInput> {
-        self.parse()
+        self.parse().map(|Flag(is_set)| is_set)
     }
 
+    /// Amazon drops a fraction. Some languages write each number with one.
     pub fn integer(self, range: RangeInclusive<i64>) -> Result<i64, BadInput> {
-        let number = self.parse()?;
+        let number = self.parse::<i64>().or_else(|_| self.parse::<f64>().map(|number| number as i64))?;
         self.check_range("value", number, range)?;
         Ok(number)
     }
@@ -219,7 +236,7 @@ impl<'a> Field<'a> {
         Ok(self.members(most)?.into_iter().map(entry).collect())
     }
 
-    /// Reads an object of parameters, and refuses those that `read` has not taken.
+    /// Reads an object of parameters, and refuses those of [`LEFT_OUT`].
     pub fn object<T>(self, read: impl FnOnce(&mut Fields<'a>) -> Result<T, BadInput>) -> Result<T, BadInput> {
         let mut fields = Fields::of(self)?;
         let value = read(&mut fields)?;
@@ -236,11 +253,10 @@ impl<'a> Fields<'a> {
     }
 
     fn finish(self) -> Result<(), BadInput> {
-        let Some((name, _)) = self.members.first() else { return Ok(()) };
-        Err(BadInput::new(format!(
-            "Quoral does not support the parameter {} here, or it is given twice",
-            echo(name)
-        )))
+        match self.members.iter().find(|(name, _)| LEFT_OUT.contains(&name.as_str())) {
+            Some((name, _)) => Err(BadInput::new(format!("Quoral does not support the parameter {name}"))),
+            None => Ok(()),
+        }
     }
 
     fn path_of(&self, name: &'static str) -> String {
@@ -260,8 +276,8 @@ impl<'a> Fields<'a> {
     }
 
     pub fn take(&mut self, name: &'static str) -> Option<Field<'a>> {
-        let at = self.members.iter().position(|(given, _)| given == name)?;
-        Some(Field { path: self.path_of(name), json: self.members.remove(at).1 })
+        let (_, json) = self.members.extract_if(.., |(given, _)| given == name).last()?;
+        Some(Field { path: self.path_of(name), json })
     }
 
     pub fn required(&mut self, name: &'static str) -> Result<Field<'a>, BadInput> {

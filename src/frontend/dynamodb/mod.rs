@@ -7,7 +7,7 @@
 //!    metrics, `top` and the audit log are those of gRPC. [`partiql`] translates statements into these operations.
 //!
 //! Rules:
-//! 1. A parameter or an operation that is not supported is refused by name. None is accepted and then ignored.
+//! 1. A parameter or an operation that is not supported is refused by name. Only what Amazon does not know either is ignored.
 //! 2. A request with any bad part changes nothing, also if it is a batch. Only in `BatchExecuteStatement` does a statement fail alone.
 //! 3. A node fetches the newest cluster map before it says that a table is missing. So all nodes know a table that one has reported.
 //! 4. A request never reaches a later table with the same name. Writes carry the id of their table, and reads check it afterwards.

@@ -101,7 +101,7 @@ pub static OPERATIONS: [Operation; 26] = [
     operation("DescribeTimeToLive", |fields| request(fields.table_name(), time_to_live::describe)),
     operation("TagResource", |fields| request(TagChange::tag(fields), TagChange::run)),
     operation("UntagResource", |fields| request(TagChange::untag(fields), TagChange::run)),
-    operation("ListTagsOfResource", |fields| request(tags::resource(fields), tags::list)),
+    operation("ListTagsOfResource", |fields| request(tags::listed(fields), tags::list)),
     operation("DescribeContinuousBackups", |fields| request(fields.table_name(), constant::backups)),
     operation("DescribeLimits", |_| request(Ok(()), constant::limits)),
     operation("DescribeEndpoints", |_| request(Ok(()), constant::endpoints)),

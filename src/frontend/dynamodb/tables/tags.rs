@@ -27,11 +27,19 @@ pub fn read(field: Field<'_>) -> Result<BTreeMap<String, String>, BadInput> {
 }
 
 /// The name of the table in `ResourceArn`.
-pub fn resource(fields: &mut Fields<'_>) -> Result<String, BadInput> {
+fn resource(fields: &mut Fields<'_>) -> Result<String, BadInput> {
     let arn = fields.required("ResourceArn")?.text()?;
     let invalid =
         || BadInput::new(format!("Invalid TableArn: Invalid ResourceArn provided as input {}", echo(&arn)));
     table_name(name_in_arn(&arn).ok_or_else(invalid)?)
+}
+
+/// The table of `ListTagsOfResource`. All its tags fit on one page.
+pub fn listed(fields: &mut Fields<'_>) -> Result<String, BadInput> {
+    if fields.has("NextToken") {
+        return Err(BadInput::new("Invalid NextToken: no answer has had one"));
+    }
+    resource(fields)
 }
 
 impl TagChange {
