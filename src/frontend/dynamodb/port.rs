@@ -4,6 +4,7 @@
 //! A request counts as a call only when its body is complete, so slow senders don't use up the limit on calls. A write runs in a
 //! task of its own, so it goes on to its end when its connection does not.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +43,9 @@ pub struct Port {
     admission: Arc<CallAdmission>,
     health: Arc<dyn HttpState>,
     turns: Arc<Turns>,
-    answers: AtomicU64,
+    /// The first half of each request id. It is random, so ids differ between nodes and after a restart.
+    id_prefix: u64,
+    requests: AtomicU64,
 }
 
 impl Routes for Port {
@@ -82,7 +85,14 @@ impl Port {
         admission: Arc<CallAdmission>,
         health: Arc<dyn HttpState>,
     ) -> Port {
-        Port { node, admission, health, turns: Arc::default(), answers: AtomicU64::new(0) }
+        Port {
+            node,
+            admission,
+            health,
+            turns: Arc::default(),
+            id_prefix: RandomState::new().hash_one(()),
+            requests: AtomicU64::new(0),
+        }
     }
 
     async fn post(
@@ -98,11 +108,18 @@ impl Port {
         };
         let outcome = result.as_ref().map_or_else(|error| error.kind.name(), |_| "ok");
         self.node.metrics().dynamodb.requests.get_or_create(&DynamodbLabels { operation, outcome }).inc();
-        result.unwrap_or_else(|error| {
+        let request_id =
+            format!("{:016X}{:016X}", self.id_prefix, self.requests.fetch_add(1, Ordering::Relaxed));
+        let mut response = result.unwrap_or_else(|error| {
+            if error.kind == ErrorType::InternalServerError {
+                tracing::warn!(%request_id, operation, error = ?error.message, "a DynamoDB request has an unknown outcome");
+            }
             let json = error.body().close();
             let held = self.node.hold(json.len(), true);
             (error.kind.status(), self.respond(json, held)).into_response()
-        })
+        });
+        response.headers_mut().insert(REQUEST_ID, request_id.try_into().expect("it has only hex digits"));
+        response
     }
 
     async fn run(
@@ -166,7 +183,6 @@ impl Port {
         let checksum = crc32fast::hash(&json);
         let mut response = unread(CONTENT_TYPE, json.into(), held);
         response.headers_mut().insert(CHECKSUM, checksum.into());
-        response.headers_mut().insert(REQUEST_ID, self.answers.fetch_add(1, Ordering::Relaxed).into());
         response
     }
 }
