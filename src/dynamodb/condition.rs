@@ -108,7 +108,8 @@ impl Operand {
     }
 }
 
-fn length(value: &Value) -> Option<usize> {
+/// What the function `size` returns. `None` for a type that has no size.
+pub fn length(value: &Value) -> Option<usize> {
     match value {
         Value::Scalar(Scalar::String(text)) if text.is_ascii() => Some(text.len()),
         Value::Scalar(Scalar::String(text)) => {
@@ -207,9 +208,13 @@ impl Condition {
         self.0.iter().filter_map(|step| if let Step::Test(test) = step { Some(test) } else { None })
     }
 
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.tests().flat_map(Test::operands).filter_map(Operand::path)
+    }
+
     /// The attributes that the condition looks at.
     pub fn attributes(&self) -> impl Iterator<Item = &str> {
-        self.tests().flat_map(Test::operands).filter_map(Operand::path).map(|path| path.attribute.as_str())
+        self.paths().map(|path| path.attribute.as_str())
     }
 
     /// The most time that parsing an item and testing it can take, as a multiple of the parsing alone. Each operand may go

@@ -13,6 +13,9 @@ pub enum BadInput {
     /// The input breaks a rule. This is a `ValidationException`.
     #[error("{0}")]
     Invalid(String),
+    /// A key attribute is missing or has the wrong type. This is a `ValidationException` too, but it cancels a transaction.
+    #[error("{0}")]
+    Mismatch(String),
 }
 
 impl BadInput {
@@ -23,6 +26,11 @@ impl BadInput {
     /// Puts Amazon's usual opening words before `problem`.
     pub fn parameter(problem: impl Display) -> BadInput {
         BadInput::Invalid(format!("One or more parameter values were invalid: {problem}"))
+    }
+
+    /// The same text as a [`BadInput::Mismatch`].
+    pub fn into_mismatch(self) -> BadInput {
+        BadInput::Mismatch(self.to_string())
     }
 }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::BadInput;
+use super::index_key::Origin;
 use super::limits::{HASH_KEY_BYTES, RANGE_KEY_BYTES};
 use super::value::{Item, Scalar};
 use crate::types::attribute::{KeyAttribute, ScalarType, TermAttributes};
@@ -83,8 +84,11 @@ pub fn check_length(name: &str, value: &Scalar, bytes_max: usize) -> Result<(), 
         )));
     }
     if value.size() > bytes_max {
-        let problem = format!("Size of key {name} has exceeded the maximum size limit of {bytes_max} bytes");
-        return Err(BadInput::parameter(problem));
+        return Err(BadInput::parameter(if bytes_max == HASH_KEY_BYTES {
+            format!("Size of hashkey has exceeded the maximum size limit of{bytes_max} bytes")
+        } else {
+            format!("Aggregated size of all range keys has exceeded the size limit of {bytes_max} bytes")
+        }));
     }
     Ok(())
 }
@@ -102,7 +106,8 @@ fn find<'a>(
             "Type mismatch for key {name} expected: {} actual: {}",
             kind.name(),
             value.type_name()
-        )));
+        ))
+        .into_mismatch());
     };
     check_length(name, scalar, bytes_max)?;
     Ok(Some(scalar))
@@ -118,7 +123,7 @@ pub fn check_exactly<'a>(
         key.get(name).is_some_and(|value| value.type_name() == kind.name())
     };
     if has_others || !attributes.all(is_given) {
-        return Err(BadInput::new("The provided key element does not match the schema"));
+        return Err(BadInput::new("The provided key element does not match the schema").into_mismatch());
     }
     Ok(())
 }
@@ -135,7 +140,9 @@ impl KeySchema {
     /// The key of the record that stores `item`.
     pub fn key_of(&self, item: &Item) -> Result<Key, BadInput> {
         let required = |attribute: &KeyAttribute, bytes_max: usize| {
-            let missing = || BadInput::parameter(format!("Missing the key {} in the item", attribute.name));
+            let missing = || {
+                BadInput::parameter(format!("Missing the key {} in the item", attribute.name)).into_mismatch()
+            };
             find(attribute, bytes_max, item)?.ok_or_else(missing)
         };
         let partition = partition_key(required(&self.partition, HASH_KEY_BYTES)?);
@@ -153,10 +160,11 @@ impl KeySchema {
     }
 
     /// Refuses an item with an attribute that is not valid as a key of this index. A missing attribute is fine.
-    pub fn check_indexable(&self, item: &Item) -> Result<(), BadInput> {
+    pub fn check_indexable(&self, item: &Item, origin: Origin<'_>) -> Result<(), BadInput> {
         for (attribute, bytes_max) in self.attributes().zip([HASH_KEY_BYTES, RANGE_KEY_BYTES]) {
-            find(attribute, bytes_max, item)
-                .map_err(|why| BadInput::new(format!("{why} (it is a key of a secondary index)")))?;
+            if let Some(value) = item.get(&attribute.name) {
+                origin.check(attribute, value, bytes_max)?;
+            }
         }
         Ok(())
     }

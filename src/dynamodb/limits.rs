@@ -19,6 +19,10 @@ pub const RANGE_KEY_BYTES: usize = 1_024;
 pub const EXPRESSION_BYTES: usize = 4_096;
 /// All names and values that the expressions of one request use. Each use counts, because each is sent to the coordinator.
 pub const OPERAND_BYTES: usize = 2 << 20;
+/// The operators and functions of one expression.
+pub const OPERATORS: usize = 300;
+/// A `#name` or a `:value`, with its sign.
+pub const PLACEHOLDER_BYTES: usize = 255;
 /// The values to the right of `IN`.
 pub const IN_OPERANDS: usize = 100;
 

@@ -91,6 +91,18 @@ impl Path {
     }
 }
 
+/// Refuses paths that overlap or conflict. The error names two of them, in the order in which they were given.
+pub(super) fn check_all_apart<'a>(paths: impl Iterator<Item = &'a Path>) -> Result<(), BadInput> {
+    let mut sorted = Vec::from_iter(paths.zip(0_usize..));
+    sorted.sort_unstable();
+    for pair in sorted.windows(2) {
+        let (first, second) =
+            if pair[0].1 < pair[1].1 { (pair[0].0, pair[1].0) } else { (pair[1].0, pair[0].0) };
+        first.check_apart(second)?;
+    }
+    Ok(())
+}
+
 /// As Amazon's errors show a path: `[address, lines, [0]]`.
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -111,11 +123,13 @@ pub struct Projection(Vec<Path>);
 
 impl Projection {
     pub fn new(mut paths: Vec<Path>) -> Result<Projection, BadInput> {
+        check_all_apart(paths.iter())?;
         paths.sort_unstable();
-        for pair in paths.windows(2) {
-            pair[0].check_apart(&pair[1])?;
-        }
         Ok(Projection(paths))
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.iter()
     }
 
     /// What the paths find in `item`, in the same shape. The chosen elements of a list close ranks.

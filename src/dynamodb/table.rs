@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::error::{BadInput, echo};
+use super::index_key::Origin;
 use super::keys::KeySchema;
 use super::limits::{
     GLOBAL_INDEXES, KEY_NAME_BYTES, LOCAL_INDEXES, PROJECTED_ATTRIBUTES, TAG_KEY_CHARS, TAG_VALUE_CHARS, TAGS,
@@ -153,7 +154,7 @@ impl Table {
     pub fn admit(&self, item: &Item) -> Result<Key, BadInput> {
         let key = self.key.key_of(item)?;
         for index in &self.indexes {
-            index.key.check_indexable(item)?;
+            index.key.check_indexable(item, Origin::Item { index: &index.name })?;
         }
         Ok(key)
     }

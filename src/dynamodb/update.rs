@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::error::BadInput;
 use super::limits::{ITEM_BYTES, NESTING};
 use super::number::Number;
-use super::path::{Part, Path, Projection, Slot};
+use super::path::{Part, Path, Projection, Slot, check_all_apart};
 use super::value::{Item, Scalar, Value};
 
 /// Nested calls of `list_append` may copy the largest item about this many times.
@@ -183,10 +183,9 @@ impl Action {
 impl Update {
     /// Refuses paths that overlap.
     pub fn new(mut actions: Vec<(Path, Action)>) -> Result<Update, BadInput> {
+        check_all_apart(actions.iter().map(|(path, _)| path))?;
         actions.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let update = Update(actions);
-        update.changed_paths()?;
-        Ok(update)
+        Ok(Update(actions))
     }
 
     /// Whether an action changes this attribute or a part of it.
@@ -197,6 +196,40 @@ impl Update {
     /// Whether there are actions, and all of them take something away.
     pub fn only_removes(&self) -> bool {
         !self.0.is_empty() && !self.0.iter().any(|(_, action)| action.grows())
+    }
+
+    /// Whether it leaves a missing item missing, without an error. To remove a part of a missing attribute is an error.
+    pub fn ignores_missing_item(&self) -> bool {
+        self.only_removes() && self.0.iter().all(|(path, _)| path.parts.is_empty())
+    }
+
+    /// The value that an action sets or adds to this whole attribute, if it is the same for all items.
+    pub fn constant(&self, attribute: &str) -> Option<&Value> {
+        let (_, action) =
+            self.0.iter().find(|(path, _)| path.attribute == attribute && path.parts.is_empty())?;
+        match action {
+            Action::Set(terms) => {
+                if let [Term::Value(value)] = &terms[..] {
+                    Some(&**value)
+                } else {
+                    None
+                }
+            }
+            Action::Add(value) => Some(&**value),
+            Action::Remove | Action::Delete(_) => None,
+        }
+    }
+
+    /// The parts of the right sides of all `SET` actions.
+    pub fn terms(&self) -> impl Iterator<Item = &Term> {
+        self.0.iter().flat_map(|(_, action)| if let Action::Set(terms) = action { &terms[..] } else { &[] })
+    }
+
+    /// The paths that it changes or reads.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        let read =
+            self.terms().filter_map(|term| if let Term::Path(path) = term { Some(path) } else { None });
+        self.0.iter().map(|(path, _)| path).chain(read)
     }
 
     /// What `UPDATED_OLD` returns.

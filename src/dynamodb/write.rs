@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::condition::Condition;
 use super::error::BadInput;
+use super::index_key::Origin;
 use super::keys::KeySchema;
 use super::update::{Update, Updated};
 use super::value::Item;
@@ -106,7 +107,10 @@ impl ItemUpdate {
         };
         // An item that is older than an index may have an attribute of the wrong type. That must not block other changes.
         for key in &self.index_keys {
-            key.check_indexable(&new.item.only(key.names().filter(|name| self.update.touches(name))))?;
+            key.check_indexable(
+                &new.item.only(key.names().filter(|name| self.update.touches(name))),
+                Origin::Computed,
+            )?;
         }
         Ok(new)
     }

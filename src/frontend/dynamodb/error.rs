@@ -99,7 +99,7 @@ impl From<BadInput> for ApiError {
     fn from(bad: BadInput) -> ApiError {
         match bad {
             BadInput::Malformed(text) => ErrorType::Serialization.with(text),
-            BadInput::Invalid(text) => ErrorType::Validation.with(text),
+            BadInput::Invalid(text) | BadInput::Mismatch(text) => ErrorType::Validation.with(text),
         }
     }
 }

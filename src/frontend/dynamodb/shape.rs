@@ -12,6 +12,13 @@ pub enum Shape {
 }
 
 impl Shape {
+    pub fn paths(&self) -> Vec<&Path> {
+        match self {
+            Shape::Projection(projection) => projection.paths().collect(),
+            Shape::Columns(columns) => columns.iter().map(|(_, path)| path).collect(),
+        }
+    }
+
     pub fn of(&self, item: &Item) -> Item {
         match self {
             Shape::Projection(projection) => projection.of(item),

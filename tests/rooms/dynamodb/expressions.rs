@@ -53,7 +53,7 @@ fn only_inequality_holds_for_missing_attributes_and_other_types() {
             assert_eq!(holds(text), expected, "{text}");
         }
     }
-    assert!(holds(&format!("{}n = :1{}", "NOT(".repeat(800), ")".repeat(800))), "depth takes no stack");
+    assert!(holds(&format!("{}n = :1{}", "NOT(".repeat(298), ")".repeat(298))), "depth takes no stack");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn bad_expressions_are_refused_with_their_cause() {
         (Kind::Condition, "Name = :1", "reserved keyword"),
         (Kind::Update, "SET a = :1 SET b = :1", "only be used once"),
         (Kind::Update, "SET a.b = :1 REMOVE a", "overlap"),
-        (Kind::Update, "ADD a :l", "operand type: L"),
+        (Kind::Update, "ADD a :l", "operand type: LIST"),
         (Kind::Update, &format!("SET a = {}", "(".repeat(4_000)), "nested"),
         (Kind::Projection, "a[0], a.b", "conflict"),
         (Kind::Projection, &["a"; 33].join("."), "nesting levels"),

@@ -4,11 +4,16 @@
 //! and may be as deep as the builders of SDKs make them.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
-use super::parser::{Parser, misplaced_function, needs_path, wrong_operand};
-use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test, compare};
-use crate::dynamodb::error::BadInput;
+use super::parser::{
+    Parser, UPDATE_FUNCTIONS, check_operator_count, misplaced_function, needs_path, wrong_count,
+    wrong_operand,
+};
+use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test, compare, length};
+use crate::dynamodb::error::{BadInput, echo};
 use crate::dynamodb::limits::IN_OPERANDS;
+use crate::dynamodb::number::Number;
 use crate::dynamodb::value::{Scalar, TYPES, Value};
 
 const COMPARISONS: [Operator; 8] = [
@@ -27,8 +32,7 @@ const FUNCTIONS: [Operator; 5] =
 /// A later variant binds more tightly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Waiting {
-    /// An opening bracket, with the position behind it.
-    Bracket(usize),
+    Bracket,
     Or,
     And,
     Not,
@@ -48,22 +52,17 @@ impl Yard {
                 Waiting::Or => Step::Or,
                 Waiting::And => Step::And,
                 Waiting::Not => Step::Not,
-                Waiting::Bracket(_) => unreachable!("a bracket is less than each connective"),
+                Waiting::Bracket => unreachable!("a bracket is less than each connective"),
             });
         }
     }
 
     fn close_brackets(&mut self, parser: &mut Parser<'_>) -> Result<(), BadInput> {
-        let mut inner = None;
         while parser.peek(0) == ")" {
             self.complete(Waiting::Or);
-            let Some(Waiting::Bracket(opened)) = self.waiting.pop() else {
+            if self.waiting.pop() != Some(Waiting::Bracket) {
                 return Err(parser.syntax_error());
-            };
-            if inner == Some(opened + 1) {
-                return Err(BadInput::new("The expression has redundant parentheses;"));
             }
-            inner = Some(opened);
             parser.expect(")")?;
         }
         Ok(())
@@ -71,10 +70,11 @@ impl Yard {
 }
 
 pub fn parse(parser: &mut Parser<'_>) -> Result<Condition, BadInput> {
+    parser.keywords = &["AND", "OR", "NOT", "BETWEEN", "IN"];
     let mut yard = Yard::default();
     loop {
         let next = if parser.accept("(") {
-            Waiting::Bracket(parser.position)
+            Waiting::Bracket
         } else if parser.accept("NOT") {
             Waiting::Not
         } else {
@@ -88,7 +88,11 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Condition, BadInput> {
         yard.waiting.push(next);
     }
     yard.complete(Waiting::Or);
-    if yard.waiting.is_empty() { Ok(Condition(yard.steps)) } else { Err(parser.syntax_error()) }
+    if !yard.waiting.is_empty() {
+        return Err(parser.syntax_error());
+    }
+    check_operator_count(yard.steps.len())?;
+    Ok(Condition(yard.steps))
 }
 
 fn connective(parser: &mut Parser<'_>) -> Option<Waiting> {
@@ -101,22 +105,40 @@ fn connective(parser: &mut Parser<'_>) -> Option<Waiting> {
     }
 }
 
+fn comparison(parser: &mut Parser<'_>) -> Option<Operator> {
+    COMPARISONS.into_iter().find(|operator| parser.accept(operator.name()))
+}
+
+fn misplaced(function: &str) -> BadInput {
+    let is_for_updates = UPDATE_FUNCTIONS.contains(&function);
+    let place =
+        if is_for_updates { "in a condition expression" } else { "to be used this way in an expression" };
+    misplaced_function(function, place)
+}
+
 fn test(parser: &mut Parser<'_>, yard: &mut Yard) -> Result<Test, BadInput> {
     if let Some(function) = FUNCTIONS.into_iter().find(|function| function.name() == parser.peek(0))
         && parser.function().is_some()
     {
         let mut arguments = parser.list(operand)?;
         parser.expect(")")?;
+        if comparison(parser).is_some() {
+            return Err(misplaced(function.name()));
+        }
         return checked(Test { subject: arguments.remove(0), operator: function, arguments });
     }
-    let follows_bracket = yard.waiting.last() == Some(&Waiting::Bracket(parser.position));
     let subject = operand(parser)?;
     // In `(a) = :v`, the bracket turns out to enclose only the operand.
-    if follows_bracket && parser.accept(")") {
+    if yard.waiting.last() == Some(&Waiting::Bracket) && parser.accept(")") {
         yard.waiting.pop();
     }
-    let operator = COMPARISONS.into_iter().find(|operator| parser.accept(operator.name()));
-    let operator = operator.ok_or_else(|| parser.syntax_error())?;
+    let Some(operator) = comparison(parser) else {
+        return Err(if matches!(subject, Operand::Size(_)) {
+            misplaced("size")
+        } else {
+            parser.syntax_error()
+        });
+    };
     let arguments = match operator {
         Operator::Between => {
             let low = operand(parser)?;
@@ -135,45 +157,76 @@ fn test(parser: &mut Parser<'_>, yard: &mut Yard) -> Result<Test, BadInput> {
 }
 
 fn operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
+    operand_within(parser, false)
+}
+
+/// No `size` can be within another, and that bounds the recursion.
+fn operand_within(parser: &mut Parser<'_>, is_within_size: bool) -> Result<Operand, BadInput> {
     let has_brackets = parser.accept("(");
-    let operand = bare_operand(parser)?;
+    let operand = match parser.function() {
+        None => match parser.value()? {
+            Some(value) => Operand::Value(value),
+            None => Operand::Path(parser.path()?),
+        },
+        Some("size") if is_within_size => return Err(wrong_operand("size", "N")),
+        Some("size") => size(parser)?,
+        Some(other) => return Err(misplaced(other)),
+    };
     if has_brackets {
         parser.expect(")")?;
     }
     Ok(operand)
 }
 
-fn bare_operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
-    if let Some(value) = parser.value()? {
-        return Ok(Operand::Value(value));
-    }
-    match parser.function() {
-        None => parser.path().map(Operand::Path),
-        Some("size") => {
-            let path = parser.path()?;
-            parser.expect(")")?;
-            Ok(Operand::Size(path))
+/// Reads what follows `size(`.
+fn size(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
+    let operands = parser.list(|parser| operand_within(parser, true))?;
+    parser.expect(")")?;
+    match &operands[..] {
+        [Operand::Path(path)] => Ok(Operand::Size(path.clone())),
+        [Operand::Value(value)] => {
+            let length = length(value).ok_or_else(|| wrong_operand("size", value.type_name()))?;
+            Ok(Operand::Value(Arc::new(Number::from(length as u64).into())))
         }
-        Some(other) => Err(misplaced_function(other)),
+        _ => Err(wrong_count("size", operands.len())),
     }
 }
 
-/// Whether `operator` can ever hold with this value as an operand.
-fn takes(operator: Operator, value: &Value) -> bool {
+/// The type of an operand, if it is the same for all items.
+fn type_of(operand: &Operand) -> Option<&'static str> {
+    match operand {
+        Operand::Path(_) => None,
+        Operand::Size(_) => Some("N"),
+        Operand::Value(value) => Some(value.type_name()),
+    }
+}
+
+/// The types of operands with which `operator` can ever hold.
+pub fn operand_types(operator: Operator) -> &'static [&'static str] {
     match operator {
         Operator::Less
         | Operator::LessOrEqual
         | Operator::Greater
         | Operator::GreaterOrEqual
-        | Operator::Between => value.scalar().is_some(),
-        Operator::BeginsWith => value.scalar().and_then(Scalar::bytes).is_some(),
-        Operator::HasType => matches!(value, Value::Scalar(Scalar::String(_))),
+        | Operator::Between => &["S", "N", "B"],
+        Operator::BeginsWith => &["S", "B"],
         Operator::Equal
         | Operator::NotEqual
         | Operator::In
         | Operator::Contains
+        | Operator::HasType
         | Operator::Exists
-        | Operator::NotExists => true,
+        | Operator::NotExists => &TYPES,
+    }
+}
+
+/// Whether `operator` takes this many operands besides its subject.
+pub fn takes_arguments(operator: Operator, count: usize) -> bool {
+    match operator {
+        Operator::Exists | Operator::NotExists => count == 0,
+        Operator::Between => count == 2,
+        Operator::In => (1..=IN_OPERANDS).contains(&count),
+        _ => count == 1,
     }
 }
 
@@ -181,25 +234,14 @@ fn takes(operator: Operator, value: &Value) -> bool {
 pub fn checked(test: Test) -> Result<Test, BadInput> {
     let Test { subject, operator, arguments } = &test;
     let name = operator.name();
-    let counts = match operator {
-        Operator::Exists | Operator::NotExists => 0..=0,
-        Operator::Between => 2..=2,
-        Operator::In => 1..=IN_OPERANDS,
-        _ => 1..=1,
-    };
-    if !counts.contains(&arguments.len()) {
+    if *operator == Operator::In && arguments.len() > IN_OPERANDS {
         return Err(BadInput::new(format!(
-            "Incorrect number of operands for operator or function; operator or function: {name}, number of operands: {}",
-            arguments.len() + 1
+            "The IN operator is provided with too many operands; number of operands: {}",
+            arguments.len()
         )));
     }
-    let is_about_path = matches!(operator, Operator::Exists | Operator::NotExists | Operator::HasType);
-    if is_about_path && !matches!(subject, Operand::Path(_)) {
-        return Err(needs_path(name));
-    }
-    if let Some(value) = test.operands().filter_map(Operand::constant).find(|value| !takes(*operator, value))
-    {
-        return Err(wrong_operand(name, value));
+    if !takes_arguments(*operator, arguments.len()) {
+        return Err(wrong_count(name, arguments.len() + 1));
     }
     if let Operand::Path(path) = subject
         && arguments.contains(subject)
@@ -209,21 +251,52 @@ pub fn checked(test: Test) -> Result<Test, BadInput> {
              operator: {name}, first operand: {path}"
         )));
     }
-    check_constants(*operator, &Vec::from_iter(arguments.iter().filter_map(Operand::constant)))?;
+    if let Some(wrong) =
+        test.operands().filter_map(type_of).find(|given| !operand_types(*operator).contains(given))
+    {
+        return Err(wrong_operand(name, wrong));
+    }
+    match (operator, &arguments[..]) {
+        (Operator::Exists | Operator::NotExists, _) if !matches!(subject, Operand::Path(_)) => {
+            return Err(needs_path(name));
+        }
+        (Operator::HasType, [type_name]) => check_type_name(type_name)?,
+        (Operator::Between, [Operand::Value(low), Operand::Value(high)]) => check_bounds(low, high)?,
+        _ => {}
+    }
     Ok(test)
 }
 
-fn check_constants(operator: Operator, constants: &[&Value]) -> Result<(), BadInput> {
-    let requires = |what: &str| Err(BadInput::new(format!("The BETWEEN operator requires {what}")));
-    match (operator, constants) {
-        (Operator::Between, [low, high]) => match compare(low, high) {
-            None => requires("same data type for lower and upper bounds"),
-            Some(Ordering::Greater) => requires("upper bound to be greater than or equal to lower bound"),
-            Some(Ordering::Less | Ordering::Equal) => Ok(()),
-        },
-        (Operator::HasType, [Value::Scalar(Scalar::String(name))]) if !TYPES.contains(&name.as_str()) => Err(
-            BadInput::new(format!("Invalid attribute type name found; valid types: {{{}}}", TYPES.join(","))),
-        ),
-        _ => Ok(()),
+/// The second operand of `attribute_type` must be a constant.
+fn check_type_name(operand: &Operand) -> Result<(), BadInput> {
+    let all = || format!("{{{}}}", TYPES.join(","));
+    let Some(Value::Scalar(Scalar::String(name))) = operand.constant() else {
+        return Err(wrong_operand(
+            Operator::HasType.name(),
+            &type_of(operand).map_or_else(all, str::to_owned),
+        ));
+    };
+    if !TYPES.contains(&name.as_str()) {
+        return Err(BadInput::new(format!(
+            "Invalid attribute type name found; type: {}, valid types: {}",
+            echo(name),
+            all()
+        )));
     }
+    Ok(())
+}
+
+fn check_bounds(low: &Value, high: &Value) -> Result<(), BadInput> {
+    let required = match compare(low, high) {
+        None => "same data type for lower and upper bounds",
+        Some(Ordering::Greater) => "upper bound to be greater than or equal to lower bound",
+        Some(Ordering::Less | Ordering::Equal) => return Ok(()),
+    };
+    let [low, high] = [low, high].map(|bound| {
+        let text = bound.scalar().map(Scalar::to_string).unwrap_or_default();
+        format!("AttributeValue: {{{}:{}}}", bound.type_name(), echo(&text))
+    });
+    Err(BadInput::new(format!(
+        "The BETWEEN operator requires {required}; lower bound operand: {low}, upper bound operand: {high}"
+    )))
 }

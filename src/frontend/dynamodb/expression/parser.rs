@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use super::placeholders::{Placeholders, is_word_character};
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::limits::{EXPRESSION_BYTES, NESTING};
+use crate::dynamodb::limits::{EXPRESSION_BYTES, NESTING, OPERATORS};
 use crate::dynamodb::path::{Part, Path};
 use crate::dynamodb::value::Value;
 
@@ -14,11 +14,19 @@ use crate::dynamodb::value::Value;
 static RESERVED: LazyLock<BTreeSet<&str>> =
     LazyLock::new(|| include_str!("reserved_words.txt").split_whitespace().collect());
 
+pub const CONDITION_FUNCTIONS: [&str; 6] =
+    ["attribute_exists", "attribute_not_exists", "attribute_type", "begins_with", "contains", "size"];
+pub const UPDATE_FUNCTIONS: [&str; 2] = ["if_not_exists", "list_append"];
+/// The keywords after which an opening bracket groups something. After any other word it begins a list.
+const BEFORE_GROUPS: [&str; 4] = ["AND", "OR", "NOT", "BETWEEN"];
+
 pub struct Parser<'a> {
     text: &'a str,
     tokens: Vec<Range<usize>>,
     /// The number of tokens that were taken.
-    pub position: usize,
+    position: usize,
+    /// The words that are no names in this kind of expression.
+    pub keywords: &'static [&'static str],
     placeholders: &'a mut Placeholders,
 }
 
@@ -43,10 +51,28 @@ fn tokenize(text: &str) -> Vec<Range<usize>> {
     tokens
 }
 
-pub fn wrong_operand(operator: &str, value: &Value) -> BadInput {
+fn is_among(token: &str, keywords: &[&str]) -> bool {
+    keywords.iter().any(|keyword| token.eq_ignore_ascii_case(keyword))
+}
+
+pub fn check_operator_count(count: usize) -> Result<(), BadInput> {
+    if count > OPERATORS {
+        return Err(BadInput::new(format!(
+            "The expression contains too many operators; operator count: {count}"
+        )));
+    }
+    Ok(())
+}
+
+pub fn wrong_operand(operator: &str, type_name: &str) -> BadInput {
     BadInput::new(format!(
-        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {}",
-        value.type_name()
+        "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {type_name}"
+    ))
+}
+
+pub fn wrong_count(operator: &str, operands: usize) -> BadInput {
+    BadInput::new(format!(
+        "Incorrect number of operands for operator or function; operator or function: {operator}, number of operands: {operands}"
     ))
 }
 
@@ -54,10 +80,13 @@ pub fn needs_path(function: &str) -> BadInput {
     BadInput::new(format!("Operator or function requires a document path; operator or function: {function}"))
 }
 
-pub fn misplaced_function(function: &str) -> BadInput {
-    BadInput::new(format!(
-        "The function is unknown, or not allowed to be used this way in an expression; function: {function}"
-    ))
+/// The error for a function that can't stand where it does. `place` is such as "in an update expression".
+pub fn misplaced_function(function: &str, place: &str) -> BadInput {
+    if CONDITION_FUNCTIONS.contains(&function) || UPDATE_FUNCTIONS.contains(&function) {
+        BadInput::new(format!("The function is not allowed {place}; function: {function}"))
+    } else {
+        BadInput::new(format!("Invalid function name; function: {function}"))
+    }
 }
 
 impl<'a> Parser<'a> {
@@ -72,7 +101,32 @@ impl<'a> Parser<'a> {
         if tokens.is_empty() {
             return Err(BadInput::new("The expression can not be empty;"));
         }
-        Ok(Parser { text, tokens, position: 0, placeholders })
+        let parser = Parser { text, tokens, position: 0, keywords: &[], placeholders };
+        parser.check_brackets()?;
+        Ok(parser)
+    }
+
+    /// Refuses a group that has nothing in it but another group. Brackets without a partner are left to the grammar.
+    fn check_brackets(&self) -> Result<(), BadInput> {
+        let begins_list = |opened: usize| {
+            let before = opened.checked_sub(1).map_or("", |at| self.peek(at));
+            before.starts_with(is_word_character) && !is_among(before, &BEFORE_GROUPS)
+        };
+        let mut open = Vec::new();
+        let mut last_pair = None;
+        for at in 0..self.tokens.len() {
+            if self.peek(at) == "(" {
+                open.push(at);
+            } else if self.peek(at) == ")"
+                && let Some(opened) = open.pop()
+            {
+                if last_pair == Some((opened + 1, at - 1)) && !begins_list(opened) {
+                    return Err(BadInput::new("The expression has redundant parentheses;"));
+                }
+                last_pair = Some((opened, at));
+            }
+        }
+        Ok(())
     }
 
     /// The token that comes after `skipped` others. It is empty at the end.
@@ -146,7 +200,9 @@ impl<'a> Parser<'a> {
         let token = self.peek(0);
         let name = if token.starts_with('#') {
             self.placeholders.name(token)?
-        } else if !token.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        } else if !token.starts_with(|first: char| first.is_ascii_alphabetic())
+            || is_among(token, self.keywords)
+        {
             return Err(self.syntax_error());
         } else if RESERVED.contains(token.to_ascii_lowercase().as_str()) {
             return Err(BadInput::new(format!(

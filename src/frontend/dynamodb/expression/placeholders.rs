@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::dynamodb::error::{BadInput, echo};
-use crate::dynamodb::limits::{ATTRIBUTE_NAME_BYTES, EXPRESSION_BYTES, ITEM_BYTES, OPERAND_BYTES};
+use crate::dynamodb::limits::{
+    ATTRIBUTE_NAME_BYTES, EXPRESSION_BYTES, ITEM_BYTES, OPERAND_BYTES, PLACEHOLDER_BYTES,
+};
 use crate::dynamodb::value::Value;
 use crate::frontend::dynamodb::fields::{Field, Fields};
 
@@ -85,6 +87,12 @@ fn definitions<'a>(
         return Err(BadInput::new(format!("{parameter} must not be empty")));
     }
     for (key, _) in &entries {
+        if key.len() > PLACEHOLDER_BYTES {
+            return Err(BadInput::new(format!(
+                "{parameter} contains invalid key: The expression attribute map contains a key that is too long; size of key: {}",
+                key.len()
+            )));
+        }
         if !key.strip_prefix(sign).is_some_and(|word| !word.is_empty() && word.chars().all(is_word_character))
         {
             return Err(BadInput::new(format!(
@@ -97,19 +105,21 @@ fn definitions<'a>(
 }
 
 impl Placeholders {
-    pub fn read(fields: &mut Fields<'_>) -> Result<Placeholders, BadInput> {
+    /// An operation whose only expression is a projection does not have the parameter for values.
+    pub fn read(fields: &mut Fields<'_>, has_values: bool) -> Result<Placeholders, BadInput> {
         let mut for_definitions = Room::default();
         let mut names = BTreeMap::new();
         for (key, field) in definitions(fields, NAMES, '#')? {
             names.insert(key, for_definitions.name(field.text()?)?);
         }
         let mut values = BTreeMap::new();
-        for (key, field) in definitions(fields, VALUES, ':')? {
+        let given = if has_values { definitions(fields, VALUES, ':')? } else { Vec::new() };
+        for (key, field) in given {
             let weighed = for_definitions.value_with_weight(field).map_err(|why| match why {
                 BadInput::Invalid(why) => {
                     BadInput::new(format!("{VALUES} contains invalid value: {why} for key {}", echo(&key)))
                 }
-                BadInput::Malformed(_) => why,
+                BadInput::Malformed(_) | BadInput::Mismatch(_) => why,
             })?;
             values.insert(key, weighed);
         }

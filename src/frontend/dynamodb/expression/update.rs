@@ -1,20 +1,21 @@
 //! Parses update expressions.
 
-use std::sync::Arc;
-
-use super::parser::{Parser, misplaced_function, needs_path, wrong_operand};
+use super::parser::{
+    Parser, UPDATE_FUNCTIONS, check_operator_count, misplaced_function, needs_path, wrong_count,
+    wrong_operand,
+};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::NESTING;
 use crate::dynamodb::update::{Action, Function, Term, Update};
-use crate::dynamodb::value::Value;
 
-pub const SETS: &[&str] = &["SS", "NS", "BS"];
+const SECTIONS: &[&str] = &["SET", "REMOVE", "ADD", "DELETE"];
 
 pub fn parse(parser: &mut Parser<'_>) -> Result<Update, BadInput> {
+    parser.keywords = SECTIONS;
     let mut actions = Vec::new();
     let mut seen = Vec::new();
     while !parser.is_at_end() {
-        let section = ["SET", "REMOVE", "ADD", "DELETE"].into_iter().find(|keyword| parser.accept(keyword));
+        let section = SECTIONS.iter().copied().find(|keyword| parser.accept(keyword));
         let section = section.ok_or_else(|| parser.syntax_error())?;
         if seen.contains(&section) {
             return Err(BadInput::new(format!(
@@ -24,31 +25,42 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Update, BadInput> {
         seen.push(section);
         actions.extend(parser.list(|parser| Ok((parser.path()?, action(section, parser)?)))?);
     }
-    Update::new(actions)
-}
-
-/// Refuses a value whose type is not among `types`.
-pub fn typed(operator: &str, value: Arc<Value>, types: &[&str]) -> Result<Arc<Value>, BadInput> {
-    if types.contains(&value.type_name()) { Ok(value) } else { Err(wrong_operand(operator, &value)) }
+    let update = Update::new(actions)?;
+    check_operator_count(update.terms().filter(|term| matches!(term, Term::Function(_))).count())?;
+    Ok(update)
 }
 
 fn action(section: &str, parser: &mut Parser<'_>) -> Result<Action, BadInput> {
-    let mut value =
-        |types: &[&str]| typed(section, parser.value()?.ok_or_else(|| parser.syntax_error())?, types);
-    match section {
-        "ADD" => value(&["N", "SS", "NS", "BS"]).map(Action::Add),
-        "DELETE" => value(SETS).map(Action::Delete),
-        "REMOVE" => Ok(Action::Remove),
-        _ => {
-            parser.expect("=")?;
-            sum(parser, 0).map(Action::Set)
-        }
+    if section == "REMOVE" {
+        return Ok(Action::Remove);
     }
+    if section == "SET" {
+        parser.expect("=")?;
+        return sum(parser, 0).map(Action::Set);
+    }
+    let value = parser.value()?.ok_or_else(|| parser.syntax_error())?;
+    let wrong_type = match (section, value.type_name()) {
+        ("ADD", "N" | "SS" | "NS" | "BS") => return Ok(Action::Add(value)),
+        (_, "SS" | "NS" | "BS") => return Ok(Action::Delete(value)),
+        (_, "S") => "STRING",
+        (_, "N") => "NUMBER",
+        (_, "B") => "BINARY",
+        (_, "BOOL") => "BOOLEAN",
+        (_, "L") => "LIST",
+        (_, "M") => "MAP",
+        (_, other) => other,
+    };
+    Err(BadInput::new(format!(
+        "Incorrect operand type for operator or function; operator: {section}, operand type: {wrong_type}"
+    )))
 }
 
-/// An operand, or two with `+` or `-` between them.
+/// An operand, or two with `+` or `-` between them. A sum may stand in brackets, but it is never an operand.
 fn sum(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
-    let left = operand(parser, depth)?;
+    let left = operand_or(sum, parser, depth)?;
+    if matches!(left.last(), Some(Term::Function(Function::Plus | Function::Minus))) {
+        return Ok(left);
+    }
     match ["+", "-"].into_iter().find(|sign| parser.accept(sign)) {
         Some(sign) => call(sign, [left, operand(parser, depth)?]),
         None => Ok(left),
@@ -56,6 +68,15 @@ fn sum(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
 }
 
 fn operand(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
+    operand_or(operand, parser, depth)
+}
+
+/// A value, a path, the call of a function, or brackets around what `in_brackets` reads.
+fn operand_or(
+    in_brackets: fn(&mut Parser<'_>, usize) -> Result<Vec<Term>, BadInput>,
+    parser: &mut Parser<'_>,
+    depth: usize,
+) -> Result<Vec<Term>, BadInput> {
     if depth > NESTING {
         return Err(BadInput::new(format!(
             "Functions and parentheses are nested over {NESTING} levels deep"
@@ -64,16 +85,23 @@ fn operand(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput>
     if let Some(value) = parser.value()? {
         return Ok(vec![Term::Value(value)]);
     }
-    let terms = if parser.accept("(") {
-        sum(parser, depth + 1)?
-    } else if let Some(name) = parser.function() {
-        let operands = parser.list(|parser| operand(parser, depth + 1))?;
-        call(name, operands.try_into().map_err(|_| misplaced_function(name))?)?
-    } else {
-        return Ok(vec![Term::Path(parser.path()?)]);
-    };
+    if parser.accept("(") {
+        let terms = in_brackets(parser, depth + 1)?;
+        parser.expect(")")?;
+        return Ok(terms);
+    }
+    let Some(name) = parser.function() else { return Ok(vec![Term::Path(parser.path()?)]) };
+    if !UPDATE_FUNCTIONS.contains(&name) {
+        return Err(misplaced(name));
+    }
+    let operands = parser.list(|parser| operand(parser, depth + 1))?;
     parser.expect(")")?;
-    Ok(terms)
+    let count = operands.len();
+    call(name, operands.try_into().map_err(|_| wrong_count(name, count))?)
+}
+
+fn misplaced(function: &str) -> BadInput {
+    misplaced_function(function, "in an update expression")
 }
 
 pub fn call(name: &str, operands: [Vec<Term>; 2]) -> Result<Vec<Term>, BadInput> {
@@ -83,13 +111,13 @@ pub fn call(name: &str, operands: [Vec<Term>; 2]) -> Result<Vec<Term>, BadInput>
         "list_append" => (Function::ListAppend, Some("L")),
         "if_not_exists" if matches!(operands[0][..], [Term::Path(_)]) => (Function::IfNotExists, None),
         "if_not_exists" => return Err(needs_path(name)),
-        _ => return Err(misplaced_function(name)),
+        _ => return Err(misplaced(name)),
     };
     for operand in &operands {
         if let [Term::Value(value)] = &operand[..]
             && operand_type.is_some_and(|wanted| wanted != value.type_name())
         {
-            return Err(wrong_operand(name, value));
+            return Err(wrong_operand(name, value.type_name()));
         }
     }
     Ok(operands.into_iter().flatten().chain([Term::Function(function)]).collect())

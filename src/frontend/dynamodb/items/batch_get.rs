@@ -82,6 +82,7 @@ impl BatchGet {
         let mut gets = Vec::new();
         for (part, table) in self.parts.iter().zip(&tables) {
             let Gets { keys, options, .. } = &part.requests;
+            options.check(&table.schema)?;
             let requests = keys.iter().map(|key| get::request(table, key)).collect::<Result<Vec<_>, _>>()?;
             batch::check(call, &requests, |request| &request.key)?;
             gets.extend(requests.into_iter().map(|request| options.get(call, table, request)));

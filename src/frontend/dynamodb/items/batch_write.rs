@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use super::batch::{self, TablePart, Tally};
 use super::write::{self, COLLECTION_METRICS, Intent};
 use crate::dynamodb::error::BadInput;
+use crate::dynamodb::keys::check_exactly;
 use crate::dynamodb::limits::BATCH_WRITES;
 use crate::dynamodb::write::Wanted;
 use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
@@ -82,6 +83,10 @@ impl BatchWrite {
                     && let Some(collection) = intent.collection_metrics(&table.schema)
                 {
                     metrics.push(&collection);
+                }
+                if let Intent::Put { outline, .. } = &intent {
+                    // In a batch, Amazon has the same words for a bad key of a put as for that of a delete.
+                    check_exactly(table.schema.key.attributes(), &outline.only(table.schema.key.names()))?;
                 }
                 requests.push(intent.request(&call, &table, None, wanted)?);
                 texts.push(json);

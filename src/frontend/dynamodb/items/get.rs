@@ -9,11 +9,12 @@ use crate::api::valid::Valid;
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::{HASH_KEY_BYTES, KEY_NAME_BYTES};
+use crate::dynamodb::table::Table;
 use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::{Answer, CapacityDetail, read_units};
 use crate::frontend::dynamodb::call::{Call, KnownTable, parsing};
 use crate::frontend::dynamodb::error::ApiError;
-use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::expression::{Expressions, Kind, check_key_paths};
 use crate::frontend::dynamodb::fields::{Field, Fields};
 use crate::frontend::dynamodb::shape::Shape;
 use crate::types::limits::TIMEOUT_DEFAULT;
@@ -80,6 +81,10 @@ impl GetOptions {
         Ok(GetOptions { shape, filter: None, is_consistent: true, capacity })
     }
 
+    pub fn check(&self, schema: &Table) -> Result<(), BadInput> {
+        check_key_paths(schema, self.shape.iter().flat_map(|shape| shape.paths()))
+    }
+
     pub async fn get(
         &self,
         call: &Call,
@@ -124,6 +129,7 @@ impl GetItem {
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
         let table = call.table(&self.table).await?;
+        self.options.check(&table.schema)?;
         let found = self.options.get(&call, &table, request(&table, &self.key)?).await?;
         let mut answer = Answer::default();
         if let Some(json) = &found.json {

@@ -49,6 +49,7 @@ impl TransactGet {
         let mut keys = Vec::new();
         for get in &self.gets {
             let table = call.table(&get.table).await?;
+            get.options.check(&table.schema)?;
             keys.push(
                 table
                     .schema

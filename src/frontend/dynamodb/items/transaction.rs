@@ -55,10 +55,14 @@ pub fn cancelled(reasons: &[Reason]) -> ApiError {
     }
 }
 
-/// Cancels the transaction if any item does not fit its table.
+/// Cancels the transaction if any item does not match the schema of its table. Any other error is one of the whole request.
 pub fn all_valid<T>(checked: Vec<Result<T, BadInput>>) -> Result<Vec<T>, ApiError> {
     if checked.iter().all(Result::is_ok) {
         return Ok(checked.into_iter().flatten().collect());
+    }
+    let mut errors = checked.iter().filter_map(|item| item.as_ref().err());
+    if let Some(error) = errors.find(|error| !matches!(error, BadInput::Mismatch(_))) {
+        return Err(error.clone().into());
     }
     let reason = |item: &Result<T, BadInput>| {
         item.as_ref().err().map_or(Reason::None, |why| Reason::Invalid(why.to_string()))

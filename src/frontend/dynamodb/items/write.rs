@@ -9,6 +9,7 @@ use crate::api::valid::Valid;
 use crate::api::{Idempotency, Operation, WriteRequest};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
+use crate::dynamodb::index_key::Origin;
 use crate::dynamodb::table::Table;
 use crate::dynamodb::update::Update;
 use crate::dynamodb::value::Item;
@@ -16,7 +17,7 @@ use crate::dynamodb::write::{Change, ItemReply, ItemUpdate, ItemWrite, Returned,
 use crate::frontend::dynamodb::answer::{Answer, CapacityDetail};
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
-use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::expression::{Expressions, Kind, check_key_paths};
 use crate::frontend::dynamodb::fields::{Field, Fields};
 use crate::types::key::Key;
 use crate::types::limits::TIMEOUT_DEFAULT;
@@ -40,7 +41,6 @@ pub enum Intent {
     Update {
         key: Item,
         update: Update,
-        creates_item: bool,
     },
     Check {
         key: Item,
@@ -63,6 +63,23 @@ struct Options {
 pub struct Written {
     pub attributes: Option<Bytes>,
     pub units: f64,
+}
+
+/// Refuses an update that is wrong for each item of the table.
+fn check_update(update: &Update, schema: &Table) -> Result<(), BadInput> {
+    if let Some(name) = schema.key.names().find(|name| update.touches(name)) {
+        return Err(BadInput::parameter(format!(
+            "Cannot update attribute {name}. This attribute is part of the key"
+        )));
+    }
+    for index in &schema.indexes {
+        let constants =
+            index.key.names().filter_map(|name| Some((name.to_owned(), update.constant(name)?.clone())));
+        index
+            .key
+            .check_indexable(&Vec::from_iter(constants).into(), Origin::Constant { index: &index.name })?;
+    }
+    check_key_paths(schema, update.paths())
 }
 
 impl Intent {
@@ -98,17 +115,13 @@ impl Intent {
             Intent::Put { json, outline } => Ok((schema.admit(&outline)?, Change::Put(json))),
             Intent::Delete { key } => Ok((schema.key.key_named(&key)?, Change::Delete)),
             Intent::Check { key } => Ok((schema.key.key_named(&key)?, Change::Keep)),
-            Intent::Update { key, update, creates_item } => {
-                if let Some(name) = schema.key.names().find(|name| update.touches(name)) {
-                    return Err(BadInput::parameter(format!(
-                        "Cannot update attribute {name}. This attribute is part of the key"
-                    )));
-                }
+            Intent::Update { key, update } => {
                 schema.key.key_named(&key)?;
+                check_update(&update, schema)?;
                 let index_keys = schema.indexes.iter().map(|index| &index.key);
                 let index_keys =
                     index_keys.filter(|key| key.names().any(|name| update.touches(name))).cloned().collect();
-                let initial = if creates_item { Some(key.to_json()) } else { None };
+                let initial = if update.ignores_missing_item() { None } else { Some(key.to_json()) };
                 Ok((schema.admit(&key)?, Change::Update(ItemUpdate { update, initial, index_keys })))
             }
         }
@@ -207,11 +220,10 @@ impl WriteItem {
     pub fn update(fields: &mut Fields<'_>) -> Result<WriteItem, BadInput> {
         let options = Options::read(fields)?;
         let key = read_key(fields.required("Key")?)?;
-        let Expressions { update, condition, is_legacy, .. } =
+        let Expressions { update, condition, .. } =
             Expressions::read(fields, &[Kind::Update, Kind::Condition])?;
         let update = update.unwrap_or_default();
-        let creates_item = !(is_legacy && update.only_removes());
-        Ok(WriteItem { options, intent: Intent::Update { key, update, creates_item }, condition })
+        Ok(WriteItem { options, intent: Intent::Update { key, update }, condition })
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use crate::dynamodb::condition::Condition;
-use crate::dynamodb::error::BadInput;
+use crate::dynamodb::error::{BadInput, echo};
 use crate::dynamodb::keys::check_exactly;
-use crate::dynamodb::path::Projection;
+use crate::dynamodb::path::{Path, Projection};
 use crate::dynamodb::table::{Table, TableIndex};
 use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::CapacityDetail;
-use crate::frontend::dynamodb::expression::{Expressions, Kind};
+use crate::frontend::dynamodb::expression::{Expressions, Kind, check_key_paths};
 use crate::frontend::dynamodb::fields::{Field, Fields, violation};
 use crate::frontend::dynamodb::items::get::read_key;
 use crate::frontend::dynamodb::shape::Shape;
@@ -70,6 +70,15 @@ impl Segment {
         }))
     }
 
+    /// The error for an `ExclusiveStartKey` that belongs to another segment.
+    pub fn foreign_start(self) -> BadInput {
+        BadInput::new(format!(
+            "The provided starting key is invalid: Invalid ExclusiveStartKey. \
+             Please use ExclusiveStartKey with correct Segment. TotalSegments: {} Segment: {}",
+            self.total, self.number
+        ))
+    }
+
     /// This segment's share of `count` things. Some shares are empty if there are more segments than things.
     pub fn share(self, count: u64) -> Range<u64> {
         (self.number * count).div_ceil(self.total)..((self.number + 1) * count).div_ceil(self.total)
@@ -77,18 +86,24 @@ impl Segment {
 }
 
 impl Select {
-    fn of(choice: Option<&str>, projection: Option<Projection>, has_index: bool) -> Result<Select, BadInput> {
-        let paths = "the AttributesToGet or ProjectionExpression";
+    /// `parameter` is the one from which `projection` comes.
+    fn of(
+        choice: Option<&str>,
+        projection: Option<Projection>,
+        parameter: &str,
+        has_index: bool,
+    ) -> Result<Select, BadInput> {
         match (choice, projection) {
             (None | Some("SPECIFIC_ATTRIBUTES"), Some(projection)) => {
                 Ok(Select::Paths(Shape::Projection(projection)))
             }
             (Some(other), Some(_)) => {
-                Err(BadInput::new(format!("Cannot specify {paths} when choosing to get {other}")))
+                let chosen = if other == "COUNT" { "only the Count" } else { other };
+                Err(BadInput::new(format!("Cannot specify the {parameter} when choosing to get {chosen}")))
             }
-            (Some("SPECIFIC_ATTRIBUTES"), None) => {
-                Err(BadInput::new(format!("Must specify {paths} when choosing to get SPECIFIC_ATTRIBUTES")))
-            }
+            (Some("SPECIFIC_ATTRIBUTES"), None) => Err(BadInput::new(
+                "Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES",
+            )),
             (Some("COUNT"), None) => Ok(Select::Count),
             (None | Some("ALL_PROJECTED_ATTRIBUTES"), None) if has_index => Ok(Select::Projected),
             (Some("ALL_PROJECTED_ATTRIBUTES"), None) => Err(BadInput::new(
@@ -97,6 +112,19 @@ impl Select {
             (_, None) => Ok(Select::All),
         }
     }
+}
+
+/// Those attributes of `paths` that the index does not project, as a list for an error. `None` if it projects all of them.
+fn unprojected<'a>(
+    table: &Table,
+    index: &TableIndex,
+    paths: impl Iterator<Item = &'a Path>,
+) -> Option<String> {
+    let others = index.projected.as_ref()?;
+    let projected = || table.key.names().chain(index.key.names()).chain(others.iter().map(String::as_str));
+    let names = paths.map(|path| path.attribute.as_str());
+    let missing = Vec::from_iter(names.filter(|name| projected().all(|known| known != *name)));
+    if missing.is_empty() { None } else { Some(echo(&missing.join(", ")).to_owned()) }
 }
 
 impl Search {
@@ -135,12 +163,13 @@ impl Search {
             ("Select", &["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"]),
         ])?;
         let index = fields.optional("IndexName", Field::name)?;
+        let parameter = if expressions.is_legacy { "AttributesToGet" } else { "ProjectionExpression" };
         Ok(Search {
             table,
             extent,
             start: fields.optional("ExclusiveStartKey", read_key)?,
             filter: expressions.condition,
-            select: Select::of(select, expressions.projection, index.is_some())?,
+            select: Select::of(select, expressions.projection, parameter, index.is_some())?,
             index,
             limit: limit.map_or(u64::MAX, i64::unsigned_abs),
             is_consistent: fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false),
@@ -155,9 +184,19 @@ impl Search {
         table.index(name).map(Some).ok_or_else(missing)
     }
 
+    fn selected(&self) -> impl Iterator<Item = &Path> {
+        let paths = if let Select::Paths(shape) = &self.select { shape.paths() } else { Vec::new() };
+        paths.into_iter()
+    }
+
+    fn filtered(&self) -> impl Iterator<Item = &Path> {
+        self.filter.iter().flat_map(Condition::paths)
+    }
+
     /// Refuses what Amazon refuses, although some of it would work here. So a program that passes its tests here also runs there.
     pub(super) fn check(&self, table: &Table) -> Result<(), BadInput> {
         let index = self.index_in(table)?;
+        check_key_paths(table, self.selected().chain(self.filtered()))?;
         if let Some(global) = index.filter(|index| !index.is_local) {
             if self.is_consistent {
                 return Err(BadInput::new("Consistent reads are not supported on global secondary indexes"));
@@ -168,6 +207,21 @@ impl Search {
                     global.name
                 )));
             }
+            if let Some(names) = unprojected(table, global, self.selected()) {
+                return Err(BadInput::parameter(format!(
+                    "Global secondary index {} does not project [{names}]",
+                    global.name
+                )));
+            }
+        }
+        // The filter of a scan may name any attribute.
+        if let (Extent::Query { .. }, Some(index)) = (&self.extent, index)
+            && let Some(names) = unprojected(table, index, self.filtered())
+        {
+            return Err(BadInput::parameter(format!(
+                "Secondary index {} does not project one or more filter attributes: [{names}]",
+                index.name
+            )));
         }
         let key = index.map_or(&table.key, |index| &index.key);
         if let (Extent::Query { .. }, Some(filter)) = (&self.extent, &self.filter)

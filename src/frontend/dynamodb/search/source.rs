@@ -101,7 +101,7 @@ fn scan_table(table: &KnownTable, segment: Segment, after: Option<Key>) -> Resul
     if let Some(after) = &after {
         let partition = partitions.of(Position::of(&table.name, after.partition_key())).0.into();
         if !share.contains(&partition) {
-            return Err(BadInput::new("The provided starting key is invalid: it belongs to another Segment"));
+            return Err(segment.foreign_start());
         }
         share.start = partition;
     }
