@@ -134,11 +134,6 @@ def test_a_request_over_16_megabytes_is_refused_before_its_body_is_sent(cluster)
     assert cluster.post(headers_of("PutItem") | {"Content-Length": str((16 << 20) + 1)}, None) == (400, INVALID)
 
 
-def test_an_unknown_parameter_is_not_ignored(cluster, table):
-    body = put_body(table, b'{"S": "x"}')[:-1] + b', "DryRun": true}'
-    assert cluster.post(headers_of("PutItem"), body) == (400, INVALID)
-
-
 @pytest.mark.parametrize(
     "method",
     [

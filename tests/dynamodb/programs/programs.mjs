@@ -1,7 +1,8 @@
-// The SDK for JavaScript, ElectroDB, Dynamoose, connect-dynamodb and Auth.js. main.py describes the environment.
+// The SDK for JavaScript, ElectroDB, Dynamoose, connect-dynamodb, Auth.js and aws-lite. main.py describes the environment.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { DynamoDBAdapter } from "@auth/dynamodb-adapter";
+import awsLite from "@aws-lite/client";
 import { ConditionalCheckFailedException, DynamoDB, waitUntilTableExists } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocument, paginateScan } from "@aws-sdk/lib-dynamodb";
 import connectDynamodb from "connect-dynamodb";
@@ -124,7 +125,26 @@ async function authjs() {
   assert.equal((await client.scan({ TableName: "next-auth" })).Count, 0);
 }
 
-for (const program of [sdk, electrodb, dynamooseModels, sessions, authjs]) {
+/** This client writes its own JSON, and sends its option `paginate` along. */
+async function lite() {
+  const { DynamoDB: db } = await awsLite({ endpoint, plugins: [import("@aws-lite/dynamodb")] });
+  const TableName = "lite";
+  await createTable(TableName);
+  const items = ["a", "b", "c"].map((sk) => ({ pk: "cart", sk, paid: false, note: null }));
+  await db.BatchWriteItem({ RequestItems: { [TableName]: items.map((Item) => ({ PutRequest: { Item } })) } });
+  const query = { TableName, KeyConditionExpression: "pk = :pk", ExpressionAttributeValues: { ":pk": "cart" }, Limit: 2 };
+  assert.deepEqual((await db.Query({ ...query, paginate: false })).Items, items.slice(0, 2));
+  assert.deepEqual((await db.Query({ ...query, paginate: true })).Items, items);
+  const Key = { pk: "cart", sk: "a" };
+  await db.UpdateItem({ TableName, Key, UpdateExpression: "SET paid = :yes", ExpressionAttributeValues: { ":yes": true } });
+  assert.equal((await db.GetItem({ TableName, Key })).Item.paid, true);
+  const again = db.PutItem({ TableName, Item: Key, ConditionExpression: "attribute_not_exists(pk)" });
+  await assert.rejects(again, { code: "ConditionalCheckFailedException" });
+  await db.DeleteItem({ TableName, Key });
+  assert.equal((await db.Scan({ TableName, paginate: false })).Count, 2);
+}
+
+for (const program of [sdk, electrodb, dynamooseModels, sessions, authjs, lite]) {
   console.log(program.name);
   await program();
 }

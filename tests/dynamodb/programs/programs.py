@@ -1,4 +1,4 @@
-"""PynamoDB and Flask-Session. main.py describes the environment."""
+"""PynamoDB, Flask-Session and requests-cache. main.py describes the environment."""
 
 import datetime
 import os
@@ -6,6 +6,7 @@ import os
 import boto3
 import flask
 import flask_session
+import requests_cache
 from nodes import wait_until
 from pynamodb import attributes, exceptions, indexes, models
 
@@ -83,6 +84,21 @@ def sessions() -> None:
     assert dynamodb.Table("sessions").scan()["Count"] == 0
 
 
+def cached_requests() -> None:
+    """Caches the health checks of two nodes."""
+    backend = requests_cache.DynamoDbCache(endpoint_url=ENDPOINT)
+    session = requests_cache.CachedSession(backend=backend, expire_after=3600)
+    urls = [ENDPOINT, os.environ["OTHER_ENDPOINT"]]
+    assert [session.get(url).from_cache for url in urls * 2] == [False, False, True, True]
+    # The length is the table's ItemCount, which boto3 reads once for each object.
+    wait_until(lambda: len(requests_cache.DynamoDbCache(endpoint_url=ENDPOINT).responses) == 2)
+    backend.delete(urls=urls[:1])
+    assert [backend.contains(url=url) for url in urls] == [False, True]
+    backend.clear()
+    assert not session.get(urls[1]).from_cache
+
+
 if __name__ == "__main__":
     posts()
     sessions()
+    cached_requests()
