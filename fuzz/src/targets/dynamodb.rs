@@ -8,7 +8,7 @@ use quoral::frontend::dynamodb::expression::{Expressions, Kind};
 use quoral::frontend::dynamodb::fields::Field;
 use quoral::frontend::dynamodb::operations::OPERATIONS;
 
-const ITEM: &[u8] =
+pub const ITEM: &[u8] =
     br#"{"l":{"L":[{"N":"1"},{"M":{"b":{"B":"AA=="}}}]},"n":{"N":"9"},"s":{"S":"ab"},"t":{"SS":["a"]}}"#;
 const VALUES: [(&str, &str); 4] = [
     (":l", r#"{"L":[{"NULL":true}]}"#),
@@ -18,7 +18,7 @@ const VALUES: [(&str, &str); 4] = [
 ];
 
 /// An item that can be stored can also be read again.
-fn check_round_trip(item: &Item) {
+pub fn check_round_trip(item: &Item) {
     assert_eq!(Item::from_json(&item.to_json()).as_ref(), Ok(item));
 }
 

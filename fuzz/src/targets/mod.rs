@@ -15,6 +15,7 @@ pub mod credentials;
 pub mod datagrams;
 pub mod dynamodb;
 pub mod hints;
+pub mod partiql;
 pub mod parts;
 pub mod peer_messages;
 pub mod records;
@@ -27,7 +28,7 @@ use quoral::types::ids::{Incarnation, NodeId};
 pub type Run = fn(&[u8]);
 
 /// The targets by name.
-pub const TARGETS: [(&str, Run); 11] = [
+pub const TARGETS: [(&str, Run); 12] = [
     ("records", records::run),
     ("peer_messages", peer_messages::run),
     ("client_requests", client_requests::run),
@@ -39,6 +40,7 @@ pub const TARGETS: [(&str, Run); 11] = [
     ("credentials", credentials::run),
     ("redis", redis::run),
     ("dynamodb", dynamodb::run),
+    ("partiql", partiql::run),
 ];
 
 /// The contexts in the corpora are for this key.

@@ -2,6 +2,7 @@
 
 mod expressions;
 mod formats;
+mod partiql;
 pub mod tables;
 mod values;
 mod writes;

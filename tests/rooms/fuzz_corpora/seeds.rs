@@ -69,6 +69,7 @@ pub fn of(target: &str) -> Seeds {
         "credentials" => strangers::credentials(),
         "redis" => redis(),
         "dynamodb" => dynamodb(),
+        "partiql" => partiql(),
         other => panic!("there are no seeds for {other}"),
     }
 }
@@ -113,6 +114,30 @@ fn dynamodb() -> Seeds {
             r#"{"TableName":"abc","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"a","KeyType":"HASH"}],
             "AttributeDefinitions":[{"AttributeName":"a","AttributeType":"S"}]}"#,
         ),
+    ];
+    seeds.map(|(name, text)| (name, text.into())).into()
+}
+
+fn partiql() -> Seeds {
+    let seeds = [
+        (
+            "select",
+            r#"SELECT l[1].b, "n" FROM "abc"."i" WHERE s IN [?, 'it''s'] AND n >= -1e2 AND n < 10 ORDER BY s DESC"#,
+        ),
+        (
+            "keys",
+            "SELECT * FROM abc WHERE s = ? AND n = ? OR (s = 'b' AND n IN (1, 2) AND NOT size(l) <> 2) -- end",
+        ),
+        ("insert", "INSERT INTO abc VALUE {'s': ?, 'l': [?, TRUE, null, <<1, .5>>, {'m': <<'a'>>}]};"),
+        (
+            "update",
+            "UPDATE abc SET s = ?, n = n + ? SET t = set_add(t, ?), x = list_append(l, ?) REMOVE l[1]['b'] WHERE s = 'ab' AND n = 9 RETURNING ALL NEW *",
+        ),
+        (
+            "delete",
+            "DELETE FROM abc WHERE s = ? AND n = ? AND x IS NOT MISSING AND contains(t, 'a') /* end */",
+        ),
+        ("exists", "EXISTS(SELECT * FROM abc WHERE s = ? AND n = ? AND n NOT BETWEEN 1 AND 2)"),
     ];
     seeds.map(|(name, text)| (name, text.into())).into()
 }
