@@ -57,6 +57,13 @@ def index(name, *key, projection="ALL"):
     return {"IndexName": name, "KeySchema": key_schema(*key), "Projection": {"ProjectionType": projection}}
 
 
+def statement(table, text, *parameters, **options):
+    """A statement of PartiQL with its parameters. `$` stands for the table."""
+    if parameters:
+        options["Parameters"] = [TypeSerializer().serialize(parameter) for parameter in parameters]
+    return {"Statement": text.replace("$", f'"{table.name}"'), **options}
+
+
 @contextlib.contextmanager
 def refused(kind, naming="", status=400):
     """Expects an error of this type, whose message has the text `naming`."""
@@ -105,6 +112,9 @@ class Table:
     def get(self, **key):
         answer = self.get_item(Key=typed(**key))
         return plain(answer["Item"]) if "Item" in answer else None
+
+    def execute(self, text, *parameters, **options):
+        return next(self.clients).execute_statement(**statement(self, text, *parameters, **options))
 
     def write_batches(self, puts=(), deletes=()):
         requests = [{"PutRequest": {"Item": typed(**item)}} for item in puts]

@@ -14,7 +14,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from nodes import NODES, REGION, headers_of, wait_until
-from tables import Table, index, refused, typed, values
+from tables import Table, index, refused, statement, typed, values
 
 DENIED = "AccessDeniedException"
 BAD_SIGNATURE = "InvalidSignatureException"
@@ -182,6 +182,30 @@ def test_rights_on_a_prefix(secure, table):
         with refused(DENIED):
             request()
     assert table.items() == [own]
+
+
+def test_a_statement_needs_the_rights_of_its_operation(secure, table):
+    client = new_user(secure, "asia", "--read", f"{table.name}:as/", "--write", table.name)
+    limited = Table([client], table.name)
+    table.put(pk="us/a")
+    limited.execute("INSERT INTO $ VALUE {'pk': 'as/a'}")
+    assert limited.execute("SELECT * FROM $ WHERE pk IN ['as/a', 'as/b']")["Items"] == [typed(pk="as/a")]
+    for text in (
+        "SELECT * FROM $",
+        "SELECT * FROM $ WHERE pk IN ['as/a', 'us/a']",
+        "SELECT * FROM $.by_g WHERE g = 'as/a'",
+        "INSERT INTO $ VALUE {'pk': 'us/a'}",
+        "DELETE FROM $ WHERE pk = 'us/a' RETURNING ALL OLD *",
+    ):
+        with refused(DENIED):
+            limited.execute(text)
+    gets = [statement(table, "SELECT * FROM $ WHERE pk = ?", key) for key in ("as/a", "us/a")]
+    own, foreign = client.batch_execute_statement(Statements=gets)["Responses"]
+    assert (own["Item"], foreign["Error"]["Code"]) == (typed(pk="as/a"), "AccessDenied")
+    with refused(DENIED):
+        client.execute_transaction(TransactStatements=gets)
+    limited.execute("DELETE FROM $ WHERE pk = 'us/a'")
+    assert table.items() == [{"pk": "as/a"}]
 
 
 def test_only_an_administrator_changes_tables(secure, table):

@@ -16,6 +16,7 @@ INSTALLED = os.environ["INSTALLED"]
 PROGRAMS = {
     "cli": [f"{HERE}/cli"],
     "python": [sys.executable, f"{HERE}/programs.py"],
+    "partiql": [sys.executable, f"{HERE}/partiql.py"],
     "node": ["node", f"{INSTALLED}/node/programs.mjs"],
     "go": [f"{INSTALLED}/go"],
     "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{INSTALLED}/java/*", f"{HERE}/Programs.java"],
