@@ -17,7 +17,7 @@ end
 
 function request()
   local key = math.random(0, keys - 1)
-  return wrk.format(nil, path:format(key), nil, body ~= "" and body:format(key) or nil)
+  return wrk.format(nil, path:format(key), nil, body ~= "" and body:format(key, key) or nil)
 end
 
 local function count_markers(text)

@@ -1,5 +1,7 @@
 """The event `dynamodb`: what items cost beside plain values and beside dynalite, and whether the cost of a query
-depends on the size of its table."""
+depends on the size of its table.
+
+The event `partiql`: what statements cost beside the operations that they stand for."""
 
 from __future__ import annotations
 
@@ -34,6 +36,9 @@ ITEMS_PER_BATCH = 25
 BATCHES_IN_FLIGHT = 16
 BATCH_ATTEMPTS = 300
 IN_FLIGHT_PER_ADDRESS = 21
+# Among so many random keys, no insert meets the item of an earlier one.
+UNUSED_KEYS = 10**15
+QUERY = {"TableName": TABLE, "KeyConditionExpression": "pk = :pk", "ExpressionAttributeValues": {":pk": {"S": KEY}}}
 FIELDS = {"per second": "per_second", "CPU µs": "server_cpu_us"}
 
 
@@ -42,7 +47,7 @@ class ThrottledError(Exception):
 
 
 class Request(NamedTuple):
-    """The path or the body contains KEY."""
+    """The path contains KEY, or the body does once or twice."""
 
     method: str
     path: str
@@ -224,12 +229,7 @@ def small_item(number: int) -> object:
 
 
 def measure_queries(run: Run) -> None:
-    parameters = {
-        "TableName": TABLE,
-        "KeyConditionExpression": "pk = :pk",
-        "ExpressionAttributeValues": {":pk": {"S": KEY}},
-    }
-    query = api_request("Query", parameters, ITEMS_PER_QUERY)
+    query = api_request("Query", QUERY, ITEMS_PER_QUERY)
     # Each table has its own cluster, because all keyspaces of a node share its cache and its merges.
     with run.cluster("now", 3) as large, run.cluster("now", 3, slot=1) as small:
         sides = {}
@@ -243,11 +243,67 @@ def measure_queries(run: Run) -> None:
         take_turns(run, "Query", sides)
 
 
-def measure(run: Run) -> None:
-    for program in ("wrk", "npm"):
+def statement(text: str, *parameters: str) -> dict[str, object]:
+    return {"Statement": text, "Parameters": [{"S": parameter} for parameter in parameters]}
+
+
+def equivalents() -> Iterator[tuple[str, Request, Request]]:
+    """Each operation, with a request of PartiQL and one of its own that do the same to the table of small items."""
+    value = random_value(20)
+    where = "WHERE pk = ? AND sk = ?"
+
+    def get(position: str) -> tuple[dict[str, object], dict[str, object]]:
+        own: dict[str, object] = {"TableName": TABLE, "Key": item(pk=KEY, sk=position)}
+        return statement(f"SELECT * FROM {TABLE} {where}", KEY, position), own
+
+    def update(position: str) -> tuple[dict[str, object], dict[str, object]]:
+        own = get(position)[1] | {
+            "UpdateExpression": "SET note = :note",
+            "ConditionExpression": "attribute_exists(pk)",
+            "ExpressionAttributeValues": {":note": {"S": "new"}},
+        }
+        return statement(f"UPDATE {TABLE} SET note = ? {where}", "new", KEY, position), own
+
+    def single(operation: str, text: Any, own: Any, items: int = 0) -> tuple[str, Request, Request]:
+        return operation, api_request("ExecuteStatement", text, items), api_request(operation, own, items)
+
+    yield single("GetItem", *get("0"), items=1)
+    query = statement(f"SELECT * FROM {TABLE} WHERE pk = ?", KEY)
+    yield single("Query", query, QUERY, ITEMS_PER_QUERY)
+    texts, gets = zip(get("0"), get("1"))
+    batch = api_request("BatchGetItem", {"RequestItems": {TABLE: {"Keys": [each["Key"] for each in gets]}}}, 2)
+    yield "BatchGetItem", api_request("BatchExecuteStatement", {"Statements": texts}, 2), batch
+    yield single("UpdateItem", *update("0"))
+    texts, updates = zip(update("0"), update("1"))
+    transaction = api_request("TransactWriteItems", {"TransactItems": [{"Update": each} for each in updates]})
+    yield "TransactWriteItems", api_request("ExecuteTransaction", {"TransactStatements": texts}), transaction
+    insert = statement(f"INSERT INTO {TABLE} VALUE {{'pk': ?, 'sk': ?, 'data': ?}}", KEY, "new", value)
+    put = {"Item": item(pk=KEY, sk="new", data=value), "ConditionExpression": "attribute_not_exists(pk)"}
+    yield single("PutItem", insert, {"TableName": TABLE, **put})
+    yield single("DeleteItem", statement(f"DELETE FROM {TABLE} {where}", KEY, "absent"), get("absent")[1])
+
+
+def measure_statements(run: Run) -> None:
+    check_ready(run, "wrk")
+    with run.cluster("now", 3) as cluster:
+        server = start(cluster)
+        create_table(server, pk="HASH", sk="RANGE")
+        fill_table(server, run.keys, small_item)
+        cluster.settle(10)
+        for operation, text, own in equivalents():
+            keys = UNUSED_KEYS if operation == "PutItem" else run.keys // ITEMS_PER_QUERY
+            take_turns(run, operation, {"PartiQL": (server, text, keys), operation: (server, own, keys)})
+
+
+def check_ready(run: Run, *programs: str) -> None:
+    for program in programs:
         if not shutil.which(program):
             sys.exit(f"bench: there is no program {program!r}")
     if run.keys < 10 * ITEMS_PER_QUERY:
         sys.exit(f"bench: --keys is {run.keys}, and must be at least {10 * ITEMS_PER_QUERY}")
+
+
+def measure(run: Run) -> None:
+    check_ready(run, "wrk", "npm")
     measure_items(run)
     measure_queries(run)
