@@ -14,6 +14,7 @@ use std::time::Duration;
 use quoral::storage::{Batch, Storage as _, disk, schema};
 use quoral::types::ids::{KeyspaceId, PartitionId};
 use quoral::types::key::Key;
+use quoral_client::{Attempt, Client, Op, proto};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -29,6 +30,10 @@ const KEYS: [&str; 2] = ["key --sort sort", "0xff --sort 0xff"];
 const ROWS: &str = r#"{"key":"key","sort":"sort","value":"text","expires_at_ms":99999999999999}
 {"key_b64":"/w==","sort_b64":"/w==","value_b64":"/w=="}
 "#;
+
+/// A DynamoDB table whose sort key is a number.
+const SCHEMA: &str = r#"{"id":"1","created_ms":1,"indexes":[],"is_protected":false,"capacity":{},"tags":{},
+    "key":{"partition":{"name":"pk","kind":"string"},"sort":{"name":"sk","kind":"number"}}}"#;
 
 /// Adds the path and the type of each value in `value`. The paths are those of jq, after `path`.
 pub fn add_paths(facts: &mut Facts, path: &str, value: &Value) {
@@ -206,6 +211,31 @@ impl Observer {
         self.error("put, a condition in an lww keyspace", "put key value --if-absent");
         let lock = format!("lock taken --wait 0 --keyspace shop {} -- true", self.target);
         self.exit("lock, it is taken", &lock);
+    }
+
+    fn tables(&mut self, address: SocketAddr, folder: &Path) {
+        let create = |attempt: Attempt| async move {
+            let request = proto::CreateKeyspaceRequest {
+                name: "Orders".into(),
+                conflicts: "cas".into(),
+                feed: true,
+                table: SCHEMA.into(),
+                ..Default::default()
+            };
+            attempt.cluster().create_keyspace(request).await
+        };
+        tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+            let client = Client::connect([address.to_string()]).await.expect("a node");
+            client.call(Op::Write, create).await.expect("a table");
+        });
+        let items = folder.join("items");
+        std::fs::write(&items, "pk,sk\na,9\n").expect("written");
+        self.json("load", &format!("{items:?} --keyspace Orders"));
+        for verb in ["get", "explain", "inspect record"] {
+            self.json(verb, "a --sort 9 --keyspace Orders");
+        }
+        self.json("scan", "--keyspace Orders");
+        self.json("watch", "--keyspace Orders --from start --until-mark");
     }
 
     fn collections(&mut self, folder: &Path) {
@@ -386,6 +416,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.keys(&node.dir);
     observer.conditional_writes();
     observer.collections(&node.dir);
+    observer.tables(node.client, &node.dir);
     observer.indexes();
     observer.cluster_key(&node.dir);
     observer.bench();

@@ -2,6 +2,7 @@
 
 mod expressions;
 mod formats;
+mod number_keys;
 mod partiql;
 pub mod tables;
 mod values;
