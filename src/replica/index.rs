@@ -172,7 +172,12 @@ impl Progress {
         self.partitions >= partitions.count()
     }
 
-    fn write(&self, id: IndexId) -> Write {
+    /// The progress of an index that needs no build.
+    pub fn complete(partitions: Partitions) -> Progress {
+        Progress { partitions: partitions.count(), after: None }
+    }
+
+    pub fn write(&self, id: IndexId) -> Write {
         let key = key_of(id, &[]);
         let body = postcard::to_extend(self, Vec::new()).expect("a Vec takes any progress");
         Write::Put(key.clone(), schema::seal(&key, &body).into())

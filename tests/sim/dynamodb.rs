@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use quoral::proto::{UpdateKeyspaceRequest, cluster_client::ClusterClient};
+use quoral::replica::index::Progress;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -80,6 +81,28 @@ fn with_table() -> Cluster {
 
 fn key() -> Value {
     json!({ "id": { "S": "a" } })
+}
+
+#[test]
+fn a_node_that_knows_a_new_table_has_its_index_complete() {
+    apart!();
+    let cluster = &mut with_table();
+    done(cluster, "DeleteTable", json!({}));
+    let mut table = table_definition();
+    let projection = json!({ "ProjectionType": "ALL" });
+    let index = json!({ "IndexName": "by_id", "KeySchema": table["KeySchema"], "Projection": projection });
+    table["GlobalSecondaryIndexes"] = json!([index]);
+    let answer = send(cluster, 0, "CreateTable", table);
+    let (id, partitions) = loop {
+        assert!(!cluster.step(), "{answer:?}");
+        let map = cluster.maps().remove(0).1;
+        if let Some((_, id, _)) = map.modes.all_indexes().find(|(_, _, index)| index.name == "by_id") {
+            break (id, map.partitions);
+        }
+    };
+    assert_eq!(Progress::load(&*cluster.hosts[0].storage, id), Ok(Progress::complete(partitions)));
+    cluster.run_clients();
+    assert_eq!(answer.take().1["TableDescription"]["TableStatus"], "ACTIVE");
 }
 
 #[test]

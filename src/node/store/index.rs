@@ -7,7 +7,8 @@
 use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, load_cause};
-use crate::replica::index::{self, BuildStep, Changes};
+use crate::replica::index::{self, BuildStep, Changes, Progress};
+use crate::ring::layout::ClusterMap;
 use crate::storage::{Batch, Write, schema};
 use crate::types::error::Cause;
 
@@ -33,6 +34,20 @@ impl Writer {
         batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
         let modes = Some(&self.copies.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
         Some(index::changes(&*self.storage, &modes, batch))
+    }
+
+    /// Marks the indexes as complete whose keyspace comes with the map `next`, and has no records here. All its records will get their
+    /// entries when they are written. The marks must follow that map in its batch, because a crash may keep only the first writes.
+    pub(super) fn ready_indexes(&self, next: &ClusterMap) -> Vec<Write> {
+        let known = self.copies.lock().map().clone();
+        let mut new = Vec::from_iter(
+            next.modes.all_indexes().filter(|(keyspace, _, _)| known.keyspace_by_id(*keyspace).is_none()),
+        );
+        if !new.is_empty() {
+            let in_use = self.forest.lock().keyspaces_in_use();
+            new.retain(|(keyspace, _, _)| !in_use.contains(keyspace));
+        }
+        new.into_iter().map(|(_, id, _)| Progress::complete(next.partitions).write(id)).collect()
     }
 
     pub(super) fn build_index(&self, step: &BuildStep) -> Result<(), Cause> {

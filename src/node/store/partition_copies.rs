@@ -65,12 +65,13 @@ impl Committer {
 }
 
 impl Writer {
-    pub(super) fn follow_map(&self, map: Arc<ClusterMap>, batch: Batch) -> Result<(), Cause> {
+    pub(super) fn follow_map(&self, map: Arc<ClusterMap>, mut batch: Batch) -> Result<(), Cause> {
         // A cancelled caller may have stored a newer map than the node uses. An older map must not replace it.
         if map.version < self.copies.lock().map().version && !canary::is_on(Canary::StaleMap) {
             return Ok(());
         }
         self.begin_journals(&map)?;
+        batch.writes.extend(self.ready_indexes(&map));
         self.copies.lock().follow(map, self.clock.mono(), self.clock.wall_range().latest);
         // The state of the partition copies comes first. If a crash keeps only that, the node reads the older map, and
         // follows the newer one again.
