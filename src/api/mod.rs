@@ -17,7 +17,7 @@ pub mod transaction;
 pub mod valid;
 mod views;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -243,6 +243,8 @@ pub trait TableHandler: IndexHandler + ClusterHandler {
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>>;
     /// An estimate for the whole cluster, which can be a minute old. It is zero while there is none.
     fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize>;
+    /// Estimates for the secondary indexes of a table of this size. An index is missing while this node has no sample for it.
+    fn index_sizes(&self, table: KeyspaceId, size: KeyspaceSize) -> BTreeMap<String, KeyspaceSize>;
 }
 
 /// The request to create a keyspace. A setting that is not given gets its default.

@@ -43,6 +43,7 @@
 //! This is format 1, and `tests/process/backup/format-1` is its fixture. A file of a chain that has a collection of the Redis front end
 //! says format 2, and differs in nothing else. So an older release refuses it by name, before a restore changes anything.
 //! A manifest with a DynamoDB table, or with a name of over 64 characters, says format 3 for the same reason.
+//! It says format 4 if the schema of a table is extended (`src/dynamodb/table.rs`).
 //!
 //! A file of a chain can exceed 64 MiB if one of its records has very large siblings. Older releases have a limit of
 //! 64 MiB, so they refuse to read such a file. They could not back up such a record either.

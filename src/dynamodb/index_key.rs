@@ -1,71 +1,92 @@
-//! Why a value can't be the key of a secondary index. Amazon's words for that depend on where the value comes from.
+//! The key of a secondary index. In a global one, the partition key and the sort key may each have several attributes.
+//!
+//! A key with one attribute for each is stored like that of a table, which all releases read. Any other key has two lists in JSON,
+//! so an older release refuses it, and does not lose some of its attributes. `postcard` has no form for such a key.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::error::BadInput;
-use super::value::Value;
-use crate::types::attribute::{KeyAttribute, ScalarType};
+use super::index_value::Origin;
+use super::keys::KeySchema;
+use super::limits::{HASH_KEY_BYTES, RANGE_KEY_BYTES};
+use super::value::Item;
+use crate::types::attribute::KeyAttribute;
 
-/// Where a value comes from.
-#[derive(Debug, Clone, Copy)]
-pub enum Origin<'a> {
-    /// An item that is put.
-    Item { index: &'a str },
-    /// A constant of an update.
-    Constant { index: &'a str },
-    /// The result of an update. Its coordinator does not know the name of the index.
-    Computed,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IndexKey {
+    pub partition: Vec<KeyAttribute>,
+    /// Items are sorted by the first of these, then by the second, and so on.
+    pub sort: Vec<KeyAttribute>,
 }
 
-impl Origin<'_> {
-    /// Refuses a value that has the wrong type, is empty, or has over `bytes_max` bytes.
-    pub fn check(self, attribute: &KeyAttribute, value: &Value, bytes_max: usize) -> Result<(), BadInput> {
-        if value.type_name() != attribute.kind.name() {
-            Err(self.wrong_type(attribute, value).into_mismatch())
-        } else if value.size() == 0 {
-            Err(self.empty(attribute))
-        } else if value.size() > bytes_max {
-            Err(self.too_long(attribute, value, bytes_max))
-        } else {
-            Ok(())
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Stored {
+    Simple(KeySchema),
+    Lists { partition: Vec<KeyAttribute>, sort: Vec<KeyAttribute> },
+}
+
+impl IndexKey {
+    pub fn attributes(&self) -> impl Iterator<Item = &KeyAttribute> + Clone {
+        self.partition.iter().chain(&self.sort)
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.attributes().map(|attribute| attribute.name.as_str())
+    }
+
+    /// `None` unless a table could have this key.
+    pub fn simple(&self) -> Option<KeySchema> {
+        match (&self.partition[..], &self.sort[..]) {
+            ([partition], [] | [_]) => {
+                Some(KeySchema { partition: partition.clone(), sort: self.sort.first().cloned() })
+            }
+            _ => None,
         }
     }
 
-    fn wrong_type(self, KeyAttribute { name, kind }: &KeyAttribute, value: &Value) -> BadInput {
-        match self {
-            Origin::Item { index } | Origin::Constant { index } => BadInput::parameter(format!(
-                "Type mismatch for Index Key {name} Expected: {} Actual: {} IndexName: {index}",
-                kind.name(),
-                value.type_name()
-            )),
-            Origin::Computed => BadInput::new(
-                "The update expression attempted to update the secondary index key to unsupported type",
-            ),
-        }
+    /// Simple keys that together have all attributes of this one, each in its role. An update carries these to its coordinator.
+    pub fn pairs(&self) -> impl Iterator<Item = KeySchema> {
+        (0..self.partition.len().max(self.sort.len())).filter_map(|at| {
+            let partition = self.partition.get(at).or(self.partition.first())?.clone();
+            Some(KeySchema { partition, sort: self.sort.get(at).cloned() })
+        })
     }
 
-    fn empty(self, KeyAttribute { name, kind }: &KeyAttribute) -> BadInput {
-        let kind = if *kind == ScalarType::Binary { "binary" } else { "string" };
-        let rule = format!("The AttributeValue for a key attribute cannot contain an empty {kind} value.");
-        let problem = match self {
-            Origin::Item { index } => format!(
-                "A value specified for a secondary index key is not supported. {rule} IndexName: {index}, IndexKey: {name}"
-            ),
-            Origin::Constant { .. } | Origin::Computed => format!(
-                "The update expression attempted to update a secondary index key to a value that is not supported. {rule}"
-            ),
-        };
-        BadInput::new(format!("One or more parameter values are not valid. {problem}"))
-    }
-
-    fn too_long(self, attribute: &KeyAttribute, value: &Value, bytes_max: usize) -> BadInput {
-        match self {
-            Origin::Item { index } | Origin::Constant { index } => BadInput::parameter(format!(
-                "Size limit exceeded for Index Key {} Actual Size: {} Max Size: {bytes_max} IndexName: {index}",
-                attribute.name,
-                value.size()
-            )),
-            Origin::Computed => BadInput::new(
-                "The update expression attempted to update the secondary index key beyond allowed size limits",
-            ),
+    /// Refuses an item with an attribute that is not valid in this key. A missing attribute is fine.
+    pub fn check_indexable(&self, item: &Item, origin: Origin<'_>) -> Result<(), BadInput> {
+        for (attributes, bytes_max) in [(&self.partition, HASH_KEY_BYTES), (&self.sort, RANGE_KEY_BYTES)] {
+            for attribute in attributes {
+                if let Some(value) = item.get(&attribute.name) {
+                    origin.check(attribute, value, bytes_max)?;
+                }
+            }
         }
+        Ok(())
+    }
+}
+
+impl From<KeySchema> for IndexKey {
+    fn from(key: KeySchema) -> IndexKey {
+        IndexKey { partition: vec![key.partition], sort: Vec::from_iter(key.sort) }
+    }
+}
+
+impl Serialize for IndexKey {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let lists = || Stored::Lists { partition: self.partition.clone(), sort: self.sort.clone() };
+        self.simple().map_or_else(lists, Stored::Simple).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for IndexKey {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<IndexKey, D::Error> {
+        if !deserializer.is_human_readable() {
+            return KeySchema::deserialize(deserializer).map(IndexKey::from);
+        }
+        Ok(match Stored::deserialize(deserializer)? {
+            Stored::Simple(key) => key.into(),
+            Stored::Lists { partition, sort } => IndexKey { partition, sort },
+        })
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::BadInput;
-use super::index_key::Origin;
+use super::index_value::Origin;
 use super::limits::{HASH_KEY_BYTES, RANGE_KEY_BYTES};
 use super::value::{Item, Scalar};
 use crate::types::attribute::{KeyAttribute, ScalarType, TermAttributes};
@@ -18,7 +18,7 @@ const HASHED_KEY_BYTES: usize = 992;
 const KEY_HASH_BYTES: usize = 32;
 const TERM_HASH_BYTES: usize = 16;
 
-/// The key attributes of a table or an index.
+/// The key attributes of a table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeySchema {
     pub partition: KeyAttribute,
@@ -49,8 +49,12 @@ pub fn sort_key(value: &Scalar) -> Bytes {
 }
 
 /// The beginning of a term of a global index. It has a fixed length, so the sort key can follow without a separator.
-pub fn hashed_text(value: &Scalar) -> String {
-    hex(&hash::of::<TERM_HASH_BYTES>(&partition_key(value)))
+fn hashed_text(values: &[&Scalar]) -> String {
+    let hash_of = |value: &&Scalar| hash::of::<TERM_HASH_BYTES>(&partition_key(value));
+    match &Vec::from_iter(values.iter().map(hash_of))[..] {
+        [one] => hex(one),
+        several => hex(&hash::of::<TERM_HASH_BYTES>(several.as_flattened())),
+    }
 }
 
 /// Text that sorts like the value. The text of a prefix is a prefix of the text.
@@ -62,16 +66,28 @@ pub fn ordered_text(value: &Scalar) -> String {
     }
 }
 
+/// Like [`ordered_text`], but without the character 0. In a term, that character ends each attribute of the sort key but the last.
+/// So a value sorts before all values that begin with it, whatever attributes follow.
+pub fn escaped_text(value: &Scalar) -> String {
+    ordered_text(value).replace('\x01', "\x01\x02").replace('\0', "\x01\x01")
+}
+
+/// The beginning of all terms whose first attributes have these values. The sort key must have a further attribute, or none at all.
+pub fn term_prefix(hashed: &[&Scalar], ordered: &[&Scalar]) -> String {
+    let mut prefix = if hashed.is_empty() { String::new() } else { hashed_text(hashed) };
+    for value in ordered {
+        prefix += &escaped_text(value);
+        prefix.push('\0');
+    }
+    prefix
+}
+
 /// The term by which an index finds `item`. `None` if one of the attributes is missing, or is not valid as a key.
 pub fn term(attributes: &TermAttributes, item: &Item) -> Option<String> {
-    let mut term = String::new();
-    if let Some(attribute) = &attributes.hashed {
-        term += &hashed_text(find(attribute, HASH_KEY_BYTES, item).ok()??);
-    }
-    if let Some(attribute) = &attributes.ordered {
-        term += &ordered_text(find(attribute, RANGE_KEY_BYTES, item).ok()??);
-    }
-    Some(term)
+    let hashed = find_all(&attributes.hashed, HASH_KEY_BYTES, item)?;
+    let mut ordered = find_all(&attributes.ordered, RANGE_KEY_BYTES, item)?;
+    let last = ordered.pop().map(ordered_text).unwrap_or_default();
+    Some(term_prefix(&hashed, &ordered) + &last)
 }
 
 /// Refuses a key that is empty, or has over `bytes_max` bytes.
@@ -111,6 +127,10 @@ fn find<'a>(
     };
     check_length(name, scalar, bytes_max)?;
     Ok(Some(scalar))
+}
+
+fn find_all<'a>(attributes: &[KeyAttribute], bytes_max: usize, item: &'a Item) -> Option<Vec<&'a Scalar>> {
+    attributes.iter().map(|attribute| find(attribute, bytes_max, item).ok()?).collect()
 }
 
 /// Refuses a `Key` parameter unless it has exactly these attributes, with their types.

@@ -26,6 +26,8 @@ pub const PLACEHOLDER_BYTES: usize = 255;
 /// The values to the right of `IN`.
 pub const IN_OPERANDS: usize = 100;
 
+/// The attributes in the partition key of a global index, and those in its sort key.
+pub const KEY_ATTRIBUTES: usize = 4;
 pub const GLOBAL_INDEXES: usize = 20;
 pub const LOCAL_INDEXES: usize = 5;
 /// The `NonKeyAttributes` of all indexes of a table together.

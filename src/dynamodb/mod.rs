@@ -20,6 +20,7 @@ pub mod condition;
 pub mod error;
 pub mod expiry;
 pub mod index_key;
+pub mod index_value;
 pub mod json;
 pub mod keys;
 pub mod limits;

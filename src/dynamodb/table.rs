@@ -1,14 +1,19 @@
 //! The schema of a table. The cluster map stores the fields in this order, and backups store them under these names.
+//!
+//! A schema is *extended* if it has a part that is newer than that order. The cluster map then stores it as JSON, from level 14 on.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::error::{BadInput, echo};
-use super::index_key::Origin;
+use super::index_key::IndexKey;
+use super::index_value::Origin;
 use super::keys::KeySchema;
 use super::limits::{
-    GLOBAL_INDEXES, KEY_NAME_BYTES, LOCAL_INDEXES, PROJECTED_ATTRIBUTES, TAG_KEY_CHARS, TAG_VALUE_CHARS, TAGS,
+    GLOBAL_INDEXES, KEY_ATTRIBUTES, KEY_NAME_BYTES, LOCAL_INDEXES, PROJECTED_ATTRIBUTES, TAG_KEY_CHARS,
+    TAG_VALUE_CHARS, TAGS,
 };
 use super::value::Item;
 use crate::types::attribute::{KeyAttribute, ScalarType, TermAttributes};
@@ -37,13 +42,23 @@ pub struct Table {
     /// The `TableClass`, which is only remembered.
     pub class: Option<String>,
     pub tags: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "only_in_json")]
+    pub encryption: Option<Encryption>,
+}
+
+/// An enabled `SSESpecification`, which is only remembered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Encryption {
+    /// The `KMSMasterKeyId`.
+    pub key: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TableIndex {
     pub name: String,
-    pub key: KeySchema,
+    pub key: IndexKey,
     pub is_local: bool,
     /// Whether `UpdateTable` has added it. The table is active while such an index is built.
     pub is_added: bool,
@@ -67,6 +82,11 @@ pub struct Units {
     pub write: Option<i64>,
 }
 
+/// Reads a field of an extended schema. In `postcard` it has no bytes.
+fn only_in_json<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    if from.is_human_readable() { T::deserialize(from) } else { Ok(T::default()) }
+}
+
 fn declare(name: &str, is_per_key: bool, attributes: TermAttributes) -> Index {
     let names = attributes.hashed.iter().chain(&attributes.ordered).map(|attribute| attribute.name.as_str());
     let field = Vec::from_iter(names).join(", ");
@@ -80,26 +100,46 @@ fn check_count(what: &str, count: usize, most: usize) -> Result<(), BadInput> {
     Ok(())
 }
 
+fn check_distinct<'a>(mut key: impl Iterator<Item = &'a str>) -> Result<(), BadInput> {
+    let mut names = BTreeSet::new();
+    if !key.all(|name| names.insert(name)) {
+        let text = "Both the Hash Key and the Range Key element in the KeySchema have the same name";
+        return Err(BadInput::new(text));
+    }
+    Ok(())
+}
+
 impl TableIndex {
     /// The entries of a local index are already grouped by partition key, so its terms leave that key out.
     pub fn term_attributes(&self) -> TermAttributes {
-        let hashed = if self.is_local { None } else { Some(self.key.partition.clone()) };
+        let hashed = if self.is_local { Vec::new() } else { self.key.partition.clone() };
         TermAttributes { hashed, ordered: self.key.sort.clone() }
     }
 
     fn validate(&self, table: &KeySchema) -> Result<(), BadInput> {
         let name = &self.name;
         check_long_name("IndexName", name).map_err(BadInput::parameter)?;
+        let IndexKey { partition, sort } = &self.key;
+        let most = if self.is_local { 1 } else { KEY_ATTRIBUTES };
+        if !(1..=most).contains(&partition.len()) || sort.len() > most {
+            return Err(BadInput::parameter(format!(
+                "The KeySchema of index {name} needs a HASH key, and may have at most {most} HASH and {most} RANGE keys"
+            )));
+        }
+        check_distinct(self.key.names())?;
         if !self.is_local {
             return Ok(());
         }
         let problem = if table.sort.is_none() {
             "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex".into()
-        } else if self.key.sort.is_none() {
+        } else if sort.is_empty() {
             format!("Index KeySchema does not have a range key for index: {name}")
-        } else if self.key.partition != table.partition {
+        } else if partition[0] != table.partition {
             format!(
-                "Index KeySchema does not have the same leading hash key as table KeySchema for index: {name}"
+                "Index KeySchema does not have the same leading hash key as table KeySchema for index: {name}. \
+                 index hash key: {}, table hash key: {}",
+                echo(&partition[0].name),
+                echo(&table.partition.name)
             )
         } else {
             return Ok(());
@@ -130,13 +170,25 @@ impl Table {
         self.indexes.iter().find(|index| index.name == name)
     }
 
-    fn key_schemas(&self) -> impl Iterator<Item = &KeySchema> {
-        [&self.key].into_iter().chain(self.indexes.iter().map(|index| &index.key))
+    /// Whether only JSON can hold the schema, and releases below level 14 can't read it.
+    pub fn is_extended(&self) -> bool {
+        self.encryption.is_some() || self.indexes.iter().any(|index| index.key.simple().is_none())
+    }
+
+    /// The key by which a query of this index finds items. With `None` it is the table's own.
+    pub fn search_key<'a>(&self, index: Option<&'a TableIndex>) -> Cow<'a, IndexKey> {
+        index.map_or_else(|| Cow::Owned(self.key.clone().into()), |index| Cow::Borrowed(&index.key))
+    }
+
+    /// The attributes of `item` that a query of `index` returns. `None` if that is all of them.
+    pub fn projection(&self, index: &TableIndex, item: &Item) -> Option<Item> {
+        let others = index.projected.as_ref()?.iter().map(String::as_str);
+        Some(item.only(self.key.names().chain(index.key.names()).chain(others)))
     }
 
     /// The key attributes of the table and of its indexes.
     pub fn key_attributes(&self) -> BTreeSet<&KeyAttribute> {
-        self.key_schemas().flat_map(KeySchema::attributes).collect()
+        self.key.attributes().chain(self.indexes.iter().flat_map(|index| index.key.attributes())).collect()
     }
 
     /// The indexes that each node keeps for this table.
@@ -144,8 +196,8 @@ impl Table {
         let secondary = |index: &TableIndex| declare(&index.name, index.is_local, index.term_attributes());
         let mut declared: Vec<Index> = self.indexes.iter().map(secondary).collect();
         if let Some(name) = self.ttl_attribute.clone() {
-            let ordered = Some(KeyAttribute { name, kind: ScalarType::Number });
-            declared.push(declare(EXPIRY_INDEX, false, TermAttributes { hashed: None, ordered }));
+            let ordered = vec![KeyAttribute { name, kind: ScalarType::Number }];
+            declared.push(declare(EXPIRY_INDEX, false, TermAttributes { hashed: Vec::new(), ordered }));
         }
         declared
     }
@@ -162,7 +214,11 @@ impl Table {
     pub fn validate(&self) -> Result<(), BadInput> {
         let local = self.indexes.iter().filter(|index| index.is_local).count();
         check_count("LocalSecondaryIndexes", local, LOCAL_INDEXES)?;
-        check_count("GlobalSecondaryIndexes", self.indexes.len() - local, GLOBAL_INDEXES)?;
+        if self.indexes.len() - local > GLOBAL_INDEXES {
+            let problem =
+                format!("GlobalSecondaryIndex count exceeds the per-table limit of {GLOBAL_INDEXES}");
+            return Err(BadInput::parameter(problem));
+        }
         let mut names = BTreeSet::new();
         for index in &self.indexes {
             index.validate(&self.key)?;
@@ -185,10 +241,7 @@ impl Table {
     }
 
     fn validate_attributes(&self) -> Result<(), BadInput> {
-        if self.key_schemas().any(|key| key.sort.as_ref() == Some(&key.partition)) {
-            let text = "Both the Hash Key and the Range Key element in the KeySchema have the same name";
-            return Err(BadInput::new(text));
-        }
+        check_distinct(self.key.names())?;
         let mut names = BTreeSet::new();
         for KeyAttribute { name, .. } in self.key_attributes() {
             if !names.insert(name) {

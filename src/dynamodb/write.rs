@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::condition::Condition;
 use super::error::BadInput;
-use super::index_key::Origin;
+use super::index_value::Origin;
 use super::keys::KeySchema;
 use super::update::{Update, Updated};
 use super::value::Item;

@@ -7,9 +7,14 @@
 //!
 //! Caveat: the partition keys of one range of slots are equally likely, although one of them may have most of its rows.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::stored;
+use crate::dynamodb::keys;
+use crate::dynamodb::table::Table;
+use crate::dynamodb::value::Item;
 use crate::storage::span::Span;
 use crate::storage::{KeyValue, Storage, StorageError, schema};
 use crate::types::ids::TreeId;
@@ -20,14 +25,38 @@ use crate::types::time::WallMs;
 const DIGITS: usize = 3;
 
 /// The records that were read. Damaged ones are left out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Sample {
     pub size: KeyspaceSize,
     /// Whether a live row has a TTL, so that the shares change without any write.
     pub expires: bool,
+    /// Set if the keyspace is a DynamoDB table that has secondary indexes.
+    pub table: Option<Arc<Table>>,
+    /// For each of these indexes, the live rows that it has, and the part of their bytes that it projects.
+    pub indexes: BTreeMap<String, KeyspaceSize>,
 }
 
 impl Sample {
+    fn add_to_indexes(&mut self, json: &[u8], bytes: u64) {
+        let Some(table) = &self.table else { return };
+        let Ok(item) = Item::from_json(json) else { return };
+        let whole = item.size().max(1);
+        for index in &table.indexes {
+            let size = self.indexes.entry(index.name.clone()).or_default();
+            if keys::term(&index.term_attributes(), &item).is_some() {
+                let projected = table.projection(index, &item).map_or(whole, |part| part.size());
+                size.live_rows += 1;
+                size.live_bytes += bytes * projected as u64 / whole as u64;
+            }
+        }
+    }
+
+    /// The sizes of the indexes in a table of this size.
+    pub fn indexes_in(&self, table: KeyspaceSize) -> BTreeMap<String, KeyspaceSize> {
+        let scaled = |size: &KeyspaceSize| size.scaled(self.size.live_rows, table.live_rows);
+        self.indexes.iter().map(|(name, size)| (name.clone(), scaled(size))).collect()
+    }
+
     fn add(&mut self, key: &[u8], value: &[u8], now: WallMs) {
         let Ok(stored) = stored::decode(key, value) else { return };
         let values = stored.record.values(now);
@@ -39,6 +68,7 @@ impl Sample {
         } else {
             self.size.live_rows += 1;
             self.size.live_bytes += bytes;
+            self.add_to_indexes(&values[0].value, bytes);
         }
     }
 

@@ -216,6 +216,9 @@ impl Modes {
         if !self.tables.is_empty() {
             level.require(Feature::Tables)?;
         }
+        if self.tables.values().any(|table| table.is_extended()) {
+            level.require(Feature::ExtendedTables)?;
+        }
         let of_indexes = self.all_indexes().map(|(_, _, index)| &index.name);
         let mut names = keyspaces.iter().map(|keyspace| &keyspace.name).chain(of_indexes);
         if names.any(|name| name.len() > NAME_BYTES) {

@@ -95,6 +95,10 @@ pub struct Brings {
     pub bans: bool,
     /// Whether there can be large transactions. Older releases would take and release all their keys at once.
     pub large_transactions: bool,
+    /// Whether the schema of a table may be extended (`src/dynamodb/table.rs`).
+    pub extended_tables: bool,
+    /// Whether no node has to build an index that is created together with its keyspace (`src/node/store/index.rs`).
+    pub ready_indexes: bool,
 }
 
 impl ReleaseLevel {
@@ -151,6 +155,8 @@ impl ReleaseLevel {
             quick_votes: level >= 14,
             bans: level >= 14,
             large_transactions: level >= 14,
+            extended_tables: level >= 14,
+            ready_indexes: level >= 14,
         }
     }
 }
@@ -183,6 +189,7 @@ pub enum Feature {
     Transactions,
     LargeTransactions,
     WholeBackups,
+    ExtendedTables,
 }
 
 impl Feature {
@@ -201,6 +208,7 @@ impl Feature {
         Feature::Transactions,
         Feature::LargeTransactions,
         Feature::WholeBackups,
+        Feature::ExtendedTables,
     ];
 
     /// The name that refusals and `status` give the feature, and whether a cluster of this level has it.
@@ -220,6 +228,9 @@ impl Feature {
             Feature::Transactions => ("transactions", brings.transactions),
             Feature::LargeTransactions => ("Redis transactions of over 100 keys", brings.large_transactions),
             Feature::WholeBackups => ("backups with whole transactions", brings.whole_backups),
+            Feature::ExtendedTables => {
+                ("tables with SSESpecification or multi-attribute index keys", brings.extended_tables)
+            }
         }
     }
 }

@@ -19,6 +19,8 @@ use super::access::Access;
 use super::layout::ClusterMap;
 use super::modes::Modes;
 use super::release::ReleaseLevel;
+use crate::dynamodb::table::Table;
+use crate::types::ids::KeyspaceId;
 
 /// The fields that format 2 has: members, owners, keyspaces and plans. Each map has this section.
 const BASE: u8 = 1;
@@ -32,6 +34,8 @@ const INDEXES: u8 = 6;
 const SITES: u8 = 7;
 const TABLES: u8 = 8;
 const SIGNING_KEYS: u8 = 9;
+/// The tables whose schemas only JSON can hold. They are not in [`TABLES`].
+const EXTENDED_TABLES: u8 = 10;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -61,7 +65,11 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(RESTORING, restoring)?;
     sections.put(INDEXES, indexes)?;
     sections.put(SITES, sites)?;
-    sections.put(TABLES, tables)?;
+    let mut plain = tables.clone();
+    let extended =
+        plain.extract_if(.., |_, table| table.is_extended()).map(|(id, table)| (id, table.to_json()));
+    sections.put(EXTENDED_TABLES, &BTreeMap::from_iter(extended))?;
+    sections.put(TABLES, &plain)?;
     sections.put(SIGNING_KEYS, &map.access.signing_keys)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
@@ -83,6 +91,10 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         sites: sections.get(SITES)?,
         tables: BTreeMap::new(),
     };
-    modes.add_decoded(sections.get(TABLES)?);
+    let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
+    for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {
+        tables.insert(id, serde_json::from_str(&json).map_err(|_| postcard::Error::SerdeDeCustom)?);
+    }
+    modes.add_decoded(tables);
     Ok((ClusterMap { level, access: Arc::new(access), modes: Arc::new(modes), ..map }, rest))
 }

@@ -30,8 +30,8 @@ pub struct KeyAttribute {
 /// The attributes of which an index of a table makes its terms (`src/dynamodb/keys.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TermAttributes {
-    /// A term begins with the hash of this one.
-    pub hashed: Option<KeyAttribute>,
-    /// The rest of the term sorts like this one.
-    pub ordered: Option<KeyAttribute>,
+    /// A term begins with the hash of these.
+    pub hashed: Vec<KeyAttribute>,
+    /// The rest of the term sorts like these, the first one first.
+    pub ordered: Vec<KeyAttribute>,
 }

@@ -57,6 +57,13 @@ def index(name, *key, projection="ALL"):
     return {"IndexName": name, "KeySchema": key_schema(*key), "Projection": {"ProjectionType": projection}}
 
 
+def wide_index(name, partition, sort=(), projection="ALL"):
+    """An index whose partition key and sort key may have several attributes."""
+    roles = [(attribute, "HASH") for attribute in partition] + [(attribute, "RANGE") for attribute in sort]
+    elements = [{"AttributeName": attribute, "KeyType": role} for attribute, role in roles]
+    return index(name, projection=projection) | {"KeySchema": elements}
+
+
 def statement(table, text, *parameters, **options):
     """A statement of PartiQL with its parameters. `$` stands for the table."""
     if parameters:

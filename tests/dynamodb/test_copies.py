@@ -33,8 +33,10 @@ def export_lines(items):
 
 def settings(table):
     description = table.describe_table()["Table"]
-    # A table's count and size are estimates, which each node updates in the background.
+    # Counts and sizes are estimates, which each node updates in the background.
     del description["ItemCount"], description["TableSizeBytes"]
+    for each in description["LocalSecondaryIndexes"] + description["GlobalSecondaryIndexes"]:
+        del each["ItemCount"], each["IndexSizeBytes"]
     return description, table.describe_time_to_live()["TimeToLiveDescription"]
 
 

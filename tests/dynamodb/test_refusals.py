@@ -138,7 +138,6 @@ def test_a_request_over_16_megabytes_is_refused_before_its_body_is_sent(cluster)
     "method",
     [
         "create_backup",
-        "update_continuous_backups",
         "export_table_to_point_in_time",
         "import_table",
         "create_global_table",
@@ -152,16 +151,13 @@ def test_an_operation_that_is_left_out(clients, method):
 
 
 STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}}
-WIDE_INDEX = index("wide", "pk") | {"KeySchema": [{"AttributeName": name, "KeyType": "HASH"} for name in ("pk", "sk")]}
 
 
 @pytest.mark.parametrize(
     ("name", "parameters"),
     [
         ("StreamEnabled", STREAM),
-        ("SSESpecification", {"SSESpecification": {"Enabled": True}}),
         ("ResourcePolicy", {"ResourcePolicy": "{}"}),
-        ("KeySchema", {"GlobalSecondaryIndexes": [WIDE_INDEX]}),
     ],
 )
 def test_a_table_with_a_feature_that_is_left_out_is_not_created(clients, name, parameters):

@@ -1,7 +1,8 @@
 """Creates, changes and deletes tables and their indexes."""
 
+import pytest
 from nodes import wait_until
-from tables import INVALID, NOT_FOUND, Table, definitions, index, refused, typed
+from tables import INVALID, NOT_FOUND, Table, definitions, index, key_schema, refused, typed, wide_index
 
 
 def test_a_new_table_is_empty_and_usable_at_once_on_other_nodes(clients):
@@ -30,6 +31,79 @@ def test_only_tables_are_listed_and_served(cluster, clients):
 def test_the_size_of_a_table_is_estimated(table):
     table.put(pk="only", text="x" * 1000)
     wait_until(lambda: (said := table.describe_table()["Table"])["ItemCount"] == 1 and said["TableSizeBytes"] > 1000)
+
+
+def test_the_size_of_an_index_is_that_of_the_items_and_attributes_that_it_has(clients):
+    indexes = [index("keys", "g", projection="KEYS_ONLY"), index("whole", "g"), index("empty", "h")]
+    table = Table(clients).create({"pk": "S", "g": "S", "h": "S"}, GlobalSecondaryIndexes=indexes)
+    table.write_batches([{"pk": "a", "g": "x", "text": "x" * 1000}, {"pk": "b"}])
+
+    def counted():
+        said = table.describe_table()["Table"]["GlobalSecondaryIndexes"]
+        return [each["ItemCount"] for each in said] == [1, 1, 0] and [each["IndexSizeBytes"] for each in said]
+
+    keys, whole, empty = wait_until(counted)
+    assert empty == 0 and 0 < keys < 100 and whole > 1000
+
+
+def test_a_stream_and_recovery_can_be_switched_off(clients):
+    table = Table(clients).create(StreamSpecification={"StreamEnabled": False})
+    table.update_table(StreamSpecification={"StreamEnabled": False})
+    answer = table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": False})
+    recovery = answer["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]
+    assert recovery == {"PointInTimeRecoveryStatus": "DISABLED"}
+    with refused(INVALID, "quoral backup"):
+        table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
+
+
+def with_global(*indexes, names="a"):
+    types = dict.fromkeys(names, "S")
+    return {"AttributeDefinitions": definitions(**types), "GlobalSecondaryIndexes": list(indexes)}
+
+
+UNITS = {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1}
+MANY_NAMES = {"ProjectionType": "INCLUDE", "NonKeyAttributes": [f"a{number}" for number in range(21)]}
+TWO_HASHES = wide_index("two", "ab")
+HASH_LAST = {"KeySchema": key_schema("a", "b") + key_schema("c")}
+BAD_TABLES = {
+    "two attributes with the same name": {"AttributeDefinitions": definitions(a="S") * 2},
+    "Keys: [a], AttributeDefinitions: [b]": {"AttributeDefinitions": definitions(b="S")},
+    "not a RANGE key type": {"AttributeDefinitions": definitions(a="S", b="S"), "KeySchema": TWO_HASHES["KeySchema"]},
+    "second KeySchemaElement": with_global(TWO_HASHES, names="ab") | {"LocalSecondaryIndexes": [TWO_HASHES]},
+    "are not used": with_global(index("one", "a"), names="ab"),
+    "List of GlobalSecondaryIndexes is empty": with_global(),
+    "per-table limit of 20": with_global(*(index(f"index{number}", "a") for number in range(25))),
+    "at most 4 HASH": with_global(wide_index("one", "abcde"), names="abcde"),
+    "4 RANGE": with_global(wide_index("one", "a", "bcdef"), names="abcdef"),
+    "must precede": with_global(index("one") | HASH_LAST, names="abc"),
+    "have the same name": with_global(wide_index("one", "ab", "b"), names="ab"),
+    "Unknown ProjectionType": with_global(index("one", "a") | {"Projection": {}}),
+    "less than or equal to 20": with_global(index("one", "a") | {"Projection": MANY_NAMES}),
+    "should not be specified for index: one": with_global(index("one", "a") | {"ProvisionedThroughput": UNITS}),
+    "MaxReadRequestUnits is out of bounds": {"OnDemandThroughput": {"MaxReadRequestUnits": 0}},
+    "or both": {"WarmThroughput": {}},
+    "Duplicate Tag Keys": {"Tags": [{"Key": "a", "Value": ""}] * 2},
+    "AES256": {"SSESpecification": {"Enabled": True, "SSEType": "AES256"}},
+    "streamEnabled": {"StreamSpecification": {"StreamViewType": "NEW_IMAGE"}},
+}
+
+
+@pytest.mark.parametrize("problem", BAD_TABLES)
+def test_a_table_that_breaks_a_rule_is_not_created(clients, problem):
+    table = Table(clients)
+    good = {"AttributeDefinitions": definitions(a="S"), "KeySchema": key_schema("a"), "BillingMode": "PAY_PER_REQUEST"}
+    with refused(INVALID, problem):
+        table.create_table(**good | BAD_TABLES[problem])
+    with refused(NOT_FOUND, f"Table: {table.name} not found"):
+        table.describe_table()
+
+
+def test_one_request_creates_or_deletes_only_one_index(table):
+    for other, kind in (("one", INVALID), ("two", "LimitExceededException")):
+        updates = [{"Create": index(name, "g")} for name in ("one", other)]
+        with refused(kind, "simultaneously"):
+            table.update_table(AttributeDefinitions=definitions(g="S"), GlobalSecondaryIndexUpdates=updates)
+    assert "GlobalSecondaryIndexes" not in table.describe_table()["Table"]
 
 
 def test_tags_are_remembered(table, clients):

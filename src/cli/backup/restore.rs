@@ -330,6 +330,10 @@ impl Restore<'_> {
                     format!("the backup of {:?} has a DynamoDB table or a long name", destination.saved.name);
                 self.cluster.require(Feature::Tables, &what).await?;
             }
+            if destination.saved.has_extended_table() {
+                let what = format!("the backup of {:?} has a DynamoDB table", destination.saved.name);
+                self.cluster.require(Feature::ExtendedTables, &what).await?;
+            }
             if source.has_collection() {
                 let name = &destination.saved.name;
                 self.cluster

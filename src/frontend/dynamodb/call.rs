@@ -43,6 +43,8 @@ pub struct Call {
     pub host: String,
     /// Set if an SDK has named the call, unless it only reads.
     pub invocation: Option<Invocation>,
+    /// The setting `dynamodb.encrypted_disks`.
+    pub has_encrypted_disks: bool,
 }
 
 /// A table as one cluster map has it.

@@ -15,6 +15,7 @@
 
 mod answer;
 mod call;
+mod cors;
 pub mod error;
 pub mod expression;
 pub mod fields;
@@ -28,4 +29,5 @@ mod shape;
 mod signature;
 mod tables;
 
-pub use self::port::Port;
+pub use self::cors::Origins;
+pub use self::port::{Port, PortSettings};

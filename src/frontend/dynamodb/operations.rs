@@ -17,7 +17,7 @@ use super::tables::list::ListTables;
 use super::tables::tags::{self, TagChange};
 use super::tables::time_to_live::{self, TtlChange};
 use super::tables::update::UpdateTable;
-use super::tables::{change, constant, description};
+use super::tables::{change, constant, description, recovery};
 use crate::dynamodb::error::{BadInput, echo};
 use crate::frontend::admission::Reads;
 use crate::net::transport::BoxFuture;
@@ -74,7 +74,7 @@ where
     Ok(Request { reads, ..request(parsed, run)? })
 }
 
-pub static OPERATIONS: [Operation; 26] = [
+pub static OPERATIONS: [Operation; 27] = [
     reading("GetItem", Reads::Get, |fields| request(GetItem::read(fields), GetItem::run)),
     operation("PutItem", |fields| request(WriteItem::put(fields), WriteItem::run)),
     operation("UpdateItem", |fields| request(WriteItem::update(fields), WriteItem::run)),
@@ -102,7 +102,10 @@ pub static OPERATIONS: [Operation; 26] = [
     operation("TagResource", |fields| request(TagChange::tag(fields), TagChange::run)),
     operation("UntagResource", |fields| request(TagChange::untag(fields), TagChange::run)),
     operation("ListTagsOfResource", |fields| request(tags::listed(fields), tags::list)),
-    operation("DescribeContinuousBackups", |fields| request(fields.table_name(), constant::backups)),
+    operation("DescribeContinuousBackups", |fields| request(fields.table_name(), recovery::describe)),
+    operation("UpdateContinuousBackups", |fields| {
+        request(recovery::read_update(fields), recovery::switch_off)
+    }),
     operation("DescribeLimits", |_| request(Ok(()), constant::limits)),
     operation("DescribeEndpoints", |_| request(Ok(()), constant::endpoints)),
 ];

@@ -15,6 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
 
 use super::call::{Call, Turns, parsing};
+use super::cors::Origins;
 use super::error::{ApiError, ErrorType};
 use super::invocation;
 use super::operations::Operation;
@@ -38,7 +39,14 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 /// Bodies on connections without a valid signature so far count as those of one client, because access keys are no secret.
 const STRANGERS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
+/// What the operator has set in the section `[dynamodb]`.
+pub struct PortSettings {
+    pub origins: Origins,
+    pub has_encrypted_disks: bool,
+}
+
 pub struct Port {
+    settings: PortSettings,
     node: Arc<dyn TableHandler>,
     admission: Arc<CallAdmission>,
     health: Arc<dyn HttpState>,
@@ -65,11 +73,13 @@ impl Routes for Port {
                     Ok(how) => format!("healthy: {how}\n").into_response(),
                     Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
                 },
+                Method::OPTIONS if is_root => self.settings.origins.preflight(&head.headers),
                 _ => {
                     (StatusCode::NOT_FOUND, "this is Quoral's DynamoDB port, which takes POST / and GET /\n")
                         .into_response()
                 }
             };
+            self.settings.origins.reveal(&head.headers, response.headers_mut());
             // This node may be cut off. On a new connection, a load balancer can give the retry to another one.
             if !body.is_read() || !permit.is_kept() || response.status().is_server_error() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -81,11 +91,13 @@ impl Routes for Port {
 
 impl Port {
     pub fn new(
+        settings: PortSettings,
         node: Arc<dyn TableHandler>,
         admission: Arc<CallAdmission>,
         health: Arc<dyn HttpState>,
     ) -> Port {
         Port {
+            settings,
             node,
             admission,
             health,
@@ -131,7 +143,7 @@ impl Port {
         body: &mut RequestBody,
     ) -> Result<Response, ApiError> {
         let guard = self.node.guard();
-        let claim = Claim::of(guard, connection, &head.headers)?;
+        let claim = Claim::of(guard, &self.settings.origins, connection, &head.headers)?;
         // With the port, a program would get a share of the node for each of its connections.
         let client = SocketAddr::new(connection.address.ip(), 0);
         let limits = BodyLimits {
@@ -148,6 +160,7 @@ impl Port {
             operation: operation.name,
             region: claim.region().to_owned(),
             host: text(&head.headers, header::HOST.as_str()).to_owned(),
+            has_encrypted_disks: self.settings.has_encrypted_disks,
             caller: claim.verify(guard, json.clone()).await?,
             invocation: match operation.reads {
                 None => invocation::of(&head.headers, operation.name, &json).await,

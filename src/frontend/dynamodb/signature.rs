@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 
 use super::call::parsing;
+use super::cors::Origins;
 use super::error::{ApiError, ErrorType};
 use crate::api::guard::Guard;
 use crate::net::tls::sigv4::{self, ALGORITHM};
@@ -115,7 +116,12 @@ impl<'a> Authorization<'a> {
 
 impl<'a> Claim<'a> {
     /// `connection` is what the caller has shown in the TLS handshake.
-    pub fn of(guard: &Guard, connection: &Caller, headers: &'a HeaderMap) -> Result<Claim<'a>, ApiError> {
+    pub fn of(
+        guard: &Guard,
+        origins: &Origins,
+        connection: &Caller,
+        headers: &'a HeaderMap,
+    ) -> Result<Claim<'a>, ApiError> {
         if connection.transport == Transport::Forbidden {
             // This is for the audit log. Its own text has advice for other clients.
             guard.refuse_login(connection, &NoLogin::PlainText);
@@ -139,10 +145,10 @@ impl<'a> Claim<'a> {
             return Ok(claim);
         }
         claim.check_login(guard)?;
-        // A browser sends this header with each POST. Without the check, a web site could use the port through its visitors.
-        if headers.contains_key(header::ORIGIN) {
+        // Without this check, any web site could use the port through its visitors.
+        if origins.is_foreign(headers) {
             return Err(
-                ErrorType::AccessDenied.with("A request from a browser needs a secure cluster and a token")
+                ErrorType::AccessDenied.with("A request from a browser needs a secure cluster and a token, or its origin in dynamodb.cors_origins")
             );
         }
         Ok(claim)

@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 61] = {
+const KEYS: [Key; 63] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -147,6 +147,18 @@ const KEYS: [Key; 61] = {
             "listen",
             "address for DynamoDB clients, such as 127.0.0.1:8000; off if empty",
             |c| quote(c.dynamodb.listen.map_or_else(String::new, |at| at.to_string())),
+        ),
+        key(
+            "dynamodb",
+            "cors_origins",
+            "origins of web pages that may use this port, such as https://app.example.com; \"*\" admits all others, but only with a token",
+            |c| toml::Value::from(c.dynamodb.cors_origins.clone()).to_string(),
+        ),
+        key(
+            "dynamodb",
+            "encrypted_disks",
+            "your statement that the disks are encrypted, which lets tables enable SSESpecification; Quoral itself encrypts nothing that it stores",
+            |c| c.dynamodb.encrypted_disks.to_string(),
         ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
         key("bootstrap", "partitions", "number of partitions, a power of two; can't be changed later", |c| {

@@ -59,6 +59,10 @@ pub struct HttpConfig {
 pub struct DynamodbConfig {
     /// `None` switches it off, and is the default.
     pub listen: Option<SocketAddr>,
+    /// The origins of the web pages that may use the port, or `*`.
+    pub cors_origins: Vec<String>,
+    /// Whether the operator has stated that the disks are encrypted.
+    pub encrypted_disks: bool,
 }
 
 /// The front end for Redis clients.

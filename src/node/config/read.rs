@@ -122,7 +122,11 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         hosts: values.texts("http.hosts", security::host_name),
     };
     let redis = read_redis(values, listen.as_ref());
-    let dynamodb = DynamodbConfig { listen: optional_port(values, "dynamodb.listen") };
+    let dynamodb = DynamodbConfig {
+        listen: optional_port(values, "dynamodb.listen"),
+        cors_origins: values.texts("dynamodb.cors_origins", security::origin),
+        encrypted_disks: values.flag("dynamodb.encrypted_disks").unwrap_or(false),
+    };
     let config = Config {
         node: node?,
         listen: listen?,

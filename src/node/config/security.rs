@@ -64,6 +64,24 @@ pub(super) fn host_name(text: &str) -> Result<String, String> {
     }
 }
 
+/// An origin as a browser sends it, or `*`. Any other spelling would never match.
+pub(super) fn origin(text: &str) -> Result<String, String> {
+    let is_origin = text.split_once("://").is_some_and(|(scheme, place)| {
+        let consists_of = |part: &str, signs: &str| {
+            !part.is_empty() && part.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+        };
+        let has_default_port =
+            matches!((scheme, place.rsplit(':').next()), ("http", Some("80")) | ("https", Some("443")));
+        consists_of(scheme, "+-.") && consists_of(place, "-._:[]") && !has_default_port
+    });
+    if !is_origin && text != "*" {
+        return Err(format!(
+            "must be \"*\" or like \"https://app.example.com\", without a path, a last slash or a default port, not {text:?}"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
 fn host(address: &str) -> Option<String> {
     Some(address.rsplit_once(':')?.0.trim_matches(['[', ']', '.']).to_owned())
 }

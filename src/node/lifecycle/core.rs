@@ -270,6 +270,7 @@ impl Core {
             metrics: self.metrics.clone(),
             mode: self.env.commit,
             holdings: watch::Sender::default(),
+            samples: watch::Sender::default(),
         }
     }
 

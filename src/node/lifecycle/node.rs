@@ -243,6 +243,7 @@ impl Node {
             sites,
             history: Default::default(),
             holdings: census.holdings.subscribe(),
+            samples: census.samples.subscribe(),
             gathered_sizes: Default::default(),
         });
         let scrubber = core.scrubber(config);

@@ -53,7 +53,7 @@ pub struct Ports {
     /// How many connections of the HTTP port may read and write keys. It is 0 without `http.api`.
     api_permits: usize,
     redis: Option<(BoundedListener, RedisConfig)>,
-    dynamodb: Option<BoundedListener>,
+    dynamodb: Option<(BoundedListener, dynamodb::PortSettings)>,
 }
 
 /// Binds the ports.
@@ -84,12 +84,16 @@ pub async fn bind(
         Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_permits).await?)),
         None => None,
     };
+    let dynamodb_settings = dynamodb::PortSettings {
+        origins: dynamodb::Origins(config.dynamodb.cors_origins.clone()),
+        has_encrypted_disks: config.dynamodb.encrypted_disks,
+    };
     Ok(Ports {
         client: for_clients(
             listen("listen.client", config.listen.client, Port::Client, client_permits).await?,
         ),
         redis: redis.map(|port| (port, config.redis.clone())),
-        dynamodb,
+        dynamodb: dynamodb.map(|port| (port, dynamodb_settings)),
         tls: env.tls.clone(),
         peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
         http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_permits).await?,
@@ -132,8 +136,9 @@ pub async fn serve(
     let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
-    if let Some(port) = ports.dynamodb {
+    if let Some((port, settings)) = ports.dynamodb {
         let routes = dynamodb::Port::new(
+            settings,
             handlers.clients.clone(),
             handlers.call_admission.clone(),
             handlers.probes.clone(),

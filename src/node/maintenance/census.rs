@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::antientropy::forest::Forest;
 use crate::antientropy::tree::{REGION_BITS, Region};
+use crate::dynamodb::table::Table;
 use crate::node::admission::Admission;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::store::Committer;
@@ -48,6 +49,8 @@ pub struct Census {
     pub mode: CommitMode,
     /// Gets the estimates after each round.
     pub holdings: watch::Sender<Holdings>,
+    /// Gets the samples of the tables that have secondary indexes.
+    pub samples: watch::Sender<BTreeMap<KeyspaceId, Sample>>,
 }
 
 /// The records of one keyspace, in the partitions of which this node is a home replica.
@@ -89,6 +92,11 @@ struct Memory {
     last_busy: Mono,
 }
 
+/// The schema of a keyspace, if it is a DynamoDB table that has secondary indexes.
+fn indexed_table(map: &ClusterMap, keyspace: KeyspaceId) -> Option<Arc<Table>> {
+    map.modes.tables.get(&keyspace).filter(|table| !table.indexes.is_empty()).cloned()
+}
+
 impl Census {
     /// Runs for as long as the node does.
     pub async fn run(self) {
@@ -117,7 +125,11 @@ impl Census {
         let mut due = Vec::new();
         for (id, count) in counts.iter().filter(|(_, count)| count.records > 0) {
             let taken = memory.samples.get(id);
-            if taken.is_none_or(|taken| taken.is_outdated(count.records, now, memory.last_busy)) {
+            let is_outdated = |taken: &Taken| {
+                taken.is_outdated(count.records, now, memory.last_busy)
+                    || taken.sample.table != indexed_table(&map, *id)
+            };
+            if taken.is_none_or(is_outdated) {
                 due.push((taken.map(|taken| taken.at), *id));
             }
         }
@@ -125,10 +137,11 @@ impl Census {
         let mut rows = 0;
         for (_, id) in due {
             let count = &counts[&id];
-            let sample = self.sample(id, count, now);
+            let sample = self.sample(&map, id, count, now);
+            let bytes = sample.size.bytes();
             memory.samples.insert(id, Taken { sample, at: now, records: count.records });
             rows += count.records.min(SAMPLE_ROWS);
-            if rows >= SAMPLE_ROWS || sample.size.bytes() >= SAMPLE_BYTES {
+            if rows >= SAMPLE_ROWS || bytes >= SAMPLE_BYTES {
                 break;
             }
         }
@@ -169,13 +182,13 @@ impl Census {
     }
 
     /// Reads all rows of a small keyspace, and rows at even distances of a larger one.
-    fn sample(&self, keyspace: KeyspaceId, count: &Count, now: Mono) -> Sample {
+    fn sample(&self, map: &ClusterMap, keyspace: KeyspaceId, count: &Count, now: Mono) -> Sample {
         let storage = self.committer.storage();
         let wall = self.clock.wall();
         let random =
             |probe: u64| u64::from_be_bytes(hash::of([now.0, probe].map(u64::to_be_bytes).as_flattened()));
         let distance = count.records.div_ceil(SAMPLE_ROWS);
-        let mut sample = Sample::default();
+        let mut sample = Sample { table: indexed_table(map, keyspace), ..Sample::default() };
         let mut probes = 0;
         let mut passed = 0;
         let offset = random(u64::MAX) % distance;
@@ -214,6 +227,8 @@ impl Census {
         }
         let named = map.keyspaces.iter().filter_map(|of| Some((of.name.clone(), holdings.get(&of.id)?.size)));
         self.metrics.keyspaces.set_sizes(named.collect());
+        let indexed = samples.iter().filter(|(_, taken)| taken.sample.table.is_some());
+        self.samples.send_replace(indexed.map(|(id, taken)| (*id, taken.sample.clone())).collect());
         self.holdings.send_replace(holdings);
     }
 }

@@ -16,6 +16,7 @@ use crate::node::maintenance::scrub::damage;
 use crate::node::peers::links::Links;
 use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::store::disks::Disks;
+use crate::replica::sample::Sample;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
 use crate::ring::served::{Bridges, Gap, Gaps, Handicaps, Served, Working};
@@ -57,6 +58,8 @@ pub struct OwnStanding {
     pub history: NodeHistory,
     /// What this node has of each keyspace.
     pub holdings: watch::Receiver<Holdings>,
+    /// Its samples of the tables that have secondary indexes.
+    pub samples: watch::Receiver<BTreeMap<KeyspaceId, Sample>>,
     /// The sizes that were last gathered for a client, and until when they are used.
     pub gathered_sizes: Mutex<(Mono, BTreeMap<KeyspaceId, KeyspaceSize>)>,
 }

@@ -1,6 +1,6 @@
 //! Tells the DynamoDB front end what it can't read from this node's cluster map.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::clients::NodeService;
@@ -31,6 +31,10 @@ impl TableHandler for NodeService {
 
     fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize> {
         Box::pin(self.standing.size_of(keyspace))
+    }
+
+    fn index_sizes(&self, table: KeyspaceId, size: KeyspaceSize) -> BTreeMap<String, KeyspaceSize> {
+        self.standing.samples.borrow().get(&table).map(|sample| sample.indexes_in(size)).unwrap_or_default()
     }
 
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>> {

@@ -60,5 +60,5 @@ pub(super) fn instructions(at: SocketAddr, is_secure: bool) -> String {
     {
         text += &format!("  export {variables}\n");
     }
-    text + "  aws dynamodb list-tables\n"
+    text + "  aws dynamodb list-tables\n  # Tables may enable SSESpecification here, but this cluster encrypts nothing that it stores.\n"
 }

@@ -65,7 +65,7 @@ impl Running {
             .arg(&node.config_file)
             // The node ids of a new cluster are random, so no member of an older one can greet its nodes.
             .envs(site.is_new().then_some(("QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS", "0")))
-            .envs(site.share_of_machine(node))
+            .envs(site.defaults_of(node))
             .envs(&node.variables)
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(failed)?)

@@ -72,19 +72,21 @@ const BASE_PORT: u16 = 7_400;
 pub(super) const PORTS_APART: u16 = 10;
 
 impl Site {
-    /// The variables that give a node its share of the cores and of the memory. What the user has set is left out.
-    pub fn share_of_machine(&self, node: &SiteNode) -> Vec<(String, String)> {
+    /// The variables that give a node its share of the cores and of the memory, and let it accept tables that were declared for
+    /// production. What the user has set is left out.
+    pub fn defaults_of(&self, node: &SiteNode) -> Vec<(String, String)> {
         let nodes = self.nodes.len();
-        let shares = [
+        let defaults = [
             ("runtime", "threads", RuntimeConfig::threads_among(nodes).to_string()),
             ("storage", "cache_bytes", memory::share_for_cache(nodes).to_string()),
             ("limits", "request_ids", memory::share_for_requests(nodes).to_string()),
+            ("dynamodb", "encrypted_disks", true.to_string()),
         ];
         let mut variables = Vec::new();
-        for (section, key, share) in shares {
+        for (section, key, value) in defaults {
             let variable = format!("QUORAL_{section}_{key}").to_uppercase();
             if std::env::var_os(&variable).is_none() && setting(&node.config_file, section, key).is_none() {
-                variables.push((variable, share));
+                variables.push((variable, value));
             }
         }
         variables

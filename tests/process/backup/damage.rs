@@ -46,13 +46,13 @@ fn each_damage_is_named(place: &mut Place) {
         }
         fs::write(file, whole).expect("written");
     }
-    let newer = br#"{"format":4}"#;
+    let newer = br#"{"format":5}"#;
     let name = format!("00000009-1-{}.json", &blake3::hash(newer).to_hex()[..32]);
     let file = place.root().join("manifests").join(&name);
     fs::write(&file, newer).expect("written");
     place.reload();
     for verb in ["create", "list", "verify", "restore", "drill"] {
-        place.says(1, &format!("backup {verb} PLACE"), &format!("{name}: has format 4"));
+        place.says(1, &format!("backup {verb} PLACE"), &format!("{name}: has format 5"));
     }
     fs::remove_file(file).expect("removed");
     assert_eq!(place.json("keyspace list")["keyspaces"], map["keyspaces"], "nothing was restored");

@@ -23,7 +23,7 @@ fn keys_have_these_bytes() {
 
 #[test]
 fn only_an_item_with_valid_key_attributes_has_a_term() {
-    let attribute = |name: &str, kind| Some(KeyAttribute { name: name.into(), kind });
+    let attribute = |name: &str, kind| vec![KeyAttribute { name: name.into(), kind }];
     let index = TermAttributes {
         hashed: attribute("h", ScalarType::String),
         ordered: attribute("o", ScalarType::Binary),
@@ -36,6 +36,18 @@ fn only_an_item_with_valid_key_attributes_has_a_term() {
     {
         assert_eq!(term_of(json), None, "{json}");
     }
+}
+
+#[test]
+fn a_term_of_several_attributes_has_these_bytes() {
+    let attributes =
+        |names: [&str; 2]| names.map(|name| KeyAttribute { name: name.into(), kind: ScalarType::String });
+    let index =
+        TermAttributes { hashed: attributes(["g", "h"]).into(), ordered: attributes(["o", "p"]).into() };
+    let item = br#"{"g":{"S":"a"},"h":{"S":"b"},"o":{"S":"x\u0000\u0001"},"p":{"S":"y\u0000"}}"#;
+    let hashes = [&blake3::hash(b"a").as_bytes()[..16], &blake3::hash(b"b").as_bytes()[..16]].concat();
+    let expected = format!("{}x\x01\x01\x01\x02\0y\0", &blake3::hash(&hashes).to_hex()[..32]);
+    assert_eq!(term(&index, &Item::from_json(item).expect("an item")), Some(expected));
 }
 
 #[test]

@@ -55,6 +55,22 @@ fn only_a_map_with_a_table_has_format_8() {
 }
 
 #[test]
+fn an_extended_schema_needs_level_14_and_is_stored_whole() {
+    let _guard = crate::canaries::keep_out();
+    let number = |name: &str| format!(r#"{{"name": "{name}", "kind": "number"}}"#);
+    let lists = format!(r#"[{}, {}], "sort": [{}]"#, number("n"), number("m"), number("s"));
+    let encrypted = SCHEMA.replace(r#""tags""#, r#""encryption": {"key": "k"}, "tags""#);
+    for json in [SCHEMA.replace(&number("n"), &lists), encrypted] {
+        let extended = Table::from_json(&json).expect("valid").expect("a table");
+        let old = changed(&map_at(13), create());
+        let error = Edit::new(replace(extended.clone()), None).next(&old).expect_err("too old").to_string();
+        assert!(error.contains("needs level 14"), "{error}");
+        let map = changed(&changed(&map_at(14), create()), replace(extended));
+        assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
+    }
+}
+
+#[test]
 fn changes_that_would_break_a_table_or_an_older_node_are_refused() {
     let _guard = crate::canaries::keep_out();
     let map = changed(&map_at(12), create());

@@ -126,7 +126,10 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             databases: vec!["redis".into()],
             ..Default::default()
         },
-        dynamodb: DynamodbConfig { listen: setup.serves_dynamodb.then(|| any(8_000)) },
+        dynamodb: DynamodbConfig {
+            listen: setup.serves_dynamodb.then(|| any(8_000)),
+            ..DynamodbConfig::default()
+        },
         listen: ListenConfig {
             client: any(7400),
             peer: any(7401),

@@ -9,7 +9,7 @@ use crate::api::valid::Valid;
 use crate::api::{Idempotency, Operation, WriteRequest};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::index_key::Origin;
+use crate::dynamodb::index_value::Origin;
 use crate::dynamodb::table::Table;
 use crate::dynamodb::update::Update;
 use crate::dynamodb::value::Item;
@@ -118,9 +118,9 @@ impl Intent {
             Intent::Update { key, update } => {
                 schema.key.key_named(&key)?;
                 check_update(&update, schema)?;
-                let index_keys = schema.indexes.iter().map(|index| &index.key);
+                let index_keys = schema.indexes.iter().flat_map(|index| index.key.pairs());
                 let index_keys =
-                    index_keys.filter(|key| key.names().any(|name| update.touches(name))).cloned().collect();
+                    index_keys.filter(|key| key.names().any(|name| update.touches(name))).collect();
                 let initial = if update.ignores_missing_item() { None } else { Some(key.to_json()) };
                 Ok((schema.admit(&key)?, Change::Update(ItemUpdate { update, initial, index_keys })))
             }

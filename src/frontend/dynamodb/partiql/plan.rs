@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::statement::Order;
 use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test, compare};
 use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::index_key::IndexKey;
 use crate::dynamodb::keys::{KeySchema, check_length};
 use crate::dynamodb::limits::{BATCH_GETS, HASH_KEY_BYTES};
 use crate::dynamodb::path::Path;
@@ -206,8 +207,11 @@ fn key_condition(prefix: &Item, bounds: Option<&Test>) -> Condition {
     Condition(steps)
 }
 
-pub(super) fn check_order(order: &[Order], schema: &KeySchema) -> Result<(), BadInput> {
-    if let Some(other) = order.iter().find(|order| schema.names().all(|name| name != order.attribute)) {
+pub(super) fn check_order<'a>(
+    order: &[Order],
+    key: &(impl Iterator<Item = &'a KeyAttribute> + Clone),
+) -> Result<(), BadInput> {
+    if let Some(other) = order.iter().find(|order| key.clone().all(|known| known.name != order.attribute)) {
         return Err(BadInput::new(format!(
             "Variable reference {} in ORDER BY clause must be part of the primary key",
             echo(&other.attribute)
@@ -217,8 +221,8 @@ pub(super) fn check_order(order: &[Order], schema: &KeySchema) -> Result<(), Bad
 }
 
 /// Refuses an order in which the reads can't deliver. Returns whether each query must run backwards.
-fn direction(order: &[Order], schema: &KeySchema, prefixes: &[Item]) -> Result<bool, BadInput> {
-    check_order(order, schema)?;
+fn direction(order: &[Order], schema: &IndexKey, prefixes: &[Item]) -> Result<bool, BadInput> {
+    check_order(order, &schema.attributes())?;
     let Some(first) = prefixes.first() else { return Ok(false) };
     let is_constant = |name: &str| {
         first.get(name).is_some_and(|value| prefixes.iter().all(|other| other.get(name) == Some(value)))
@@ -246,7 +250,7 @@ impl Plan {
     pub fn of(
         clause: Option<&Condition>,
         order: &[Order],
-        schema: &KeySchema,
+        schema: &IndexKey,
         is_index: bool,
     ) -> Result<Plan, BadInput> {
         let scan = |lacking: &str| match order {
@@ -257,7 +261,7 @@ impl Plan {
         let mut prefixes = vec![Item::default()];
         let mut unfixed = None;
         for (at, next) in schema.attributes().enumerate() {
-            let is_partition = at == 0;
+            let is_partition = at < schema.partition.len();
             let most = if is_partition { PARTITION_KEYS } else { BATCH_GETS };
             match fix(&prefixes, next, clause, order, most)? {
                 Ok(longer) => prefixes = longer,

@@ -76,7 +76,7 @@ impl Select {
     ) -> Result<Option<(Item, GetOptions)>, BadInput> {
         let (Some(clause), None) = (&self.clause, &self.index) else { return Ok(None) };
         let Some(key) = single_key(clause, schema)? else { return Ok(None) };
-        check_order(&self.order, schema)?;
+        check_order(&self.order, &schema.attributes())?;
         let options = self.get_options(std::slice::from_ref(&key), is_consistent, capacity);
         Ok(Some((key, options)))
     }
@@ -124,8 +124,8 @@ impl Select {
     fn plan(&self, table: &Table, paging: &Paging) -> Result<Plan, BadInput> {
         let missing = || BadInput::new("The table does not have the specified index");
         let index = self.index.as_ref().map(|name| table.index(name).ok_or_else(missing)).transpose()?;
-        let key = index.map_or(&table.key, |index| &index.key);
-        let plan = Plan::of(self.clause.as_ref(), &self.order, key, index.is_some())?;
+        let key = table.search_key(index);
+        let plan = Plan::of(self.clause.as_ref(), &self.order, &key, index.is_some())?;
         if let Some(index) = index {
             self.check_index(table, index, &plan, paging)?;
         }

@@ -1,16 +1,24 @@
 //! What the key condition of a query asks for: one partition key, and a range of sort keys.
+//!
+//! If these keys have several attributes, it names all of the partition key, and the first ones of the sort key without a gap. Only the
+//! last of them may be tested for anything but equality.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test};
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::keys::{KeySchema, check_length};
+use crate::dynamodb::index_key::IndexKey;
+use crate::dynamodb::keys::check_length;
 use crate::dynamodb::limits::{HASH_KEY_BYTES, RANGE_KEY_BYTES};
 use crate::dynamodb::value::{Scalar, Value};
 use crate::types::attribute::KeyAttribute;
 
 pub struct KeyRange<'a> {
-    pub partition: &'a Scalar,
+    /// A value for each attribute of the partition key.
+    pub partition: Vec<&'a Scalar>,
+    /// The values of the first attributes of the sort key. The other fields are about the attribute after these.
+    pub fixed: Vec<&'a Scalar>,
     pub low: Bound<&'a Scalar>,
     pub high: Bound<&'a Scalar>,
     pub prefix: Option<&'a Scalar>,
@@ -77,6 +85,21 @@ fn find<'a>(
     Ok((test.operator, scalars))
 }
 
+/// The values to which `tests` say that these attributes are equal.
+fn find_equal<'a>(
+    tests: &[KeyTest<'a>],
+    keys: &[KeyAttribute],
+    bytes_max: usize,
+) -> Result<Vec<&'a Scalar>, BadInput> {
+    let mut found = Vec::new();
+    for key in keys {
+        let (operator, values) = find(tests, key, bytes_max)?;
+        let (Operator::Equal, &[value]) = (operator, &values[..]) else { return Err(unsupported()) };
+        found.push(value);
+    }
+    Ok(found)
+}
+
 fn tests(condition: &Condition) -> Result<Vec<KeyTest<'_>>, BadInput> {
     let mut tests = Vec::new();
     for step in &condition.0 {
@@ -87,23 +110,22 @@ fn tests(condition: &Condition) -> Result<Vec<KeyTest<'_>>, BadInput> {
             Step::Not => return Err(invalid_operator("NOT")),
         }
     }
-    match &tests[..] {
-        [_] => Ok(tests),
-        [one, other] if one.attribute != other.attribute => Ok(tests),
-        _ => Err(BadInput::new("KeyConditionExpressions must only contain one condition per key")),
+    if BTreeSet::from_iter(tests.iter().map(|test| test.attribute)).len() < tests.len() {
+        return Err(BadInput::new("KeyConditionExpressions must only contain one condition per key"));
     }
+    Ok(tests)
 }
 
 impl<'a> KeyRange<'a> {
-    pub fn of(condition: &'a Condition, key: &KeySchema) -> Result<KeyRange<'a>, BadInput> {
+    pub fn of(condition: &'a Condition, key: &IndexKey) -> Result<KeyRange<'a>, BadInput> {
         let tests = tests(condition)?;
-        let (operator, values) = find(&tests, &key.partition, HASH_KEY_BYTES)?;
-        let (Operator::Equal, &[partition]) = (operator, &values[..]) else { return Err(unsupported()) };
-        let all = KeyRange { partition, low: Unbounded, high: Unbounded, prefix: None };
-        if tests.len() == 1 {
-            return Ok(all);
-        }
-        let (operator, values) = find(&tests, key.sort.as_ref().ok_or_else(unsupported)?, RANGE_KEY_BYTES)?;
+        let partition = find_equal(&tests, &key.partition, HASH_KEY_BYTES)?;
+        let tested = key.sort.get(..tests.len() - partition.len()).ok_or_else(unsupported)?;
+        let mut all =
+            KeyRange { partition, fixed: Vec::new(), low: Unbounded, high: Unbounded, prefix: None };
+        let Some((last, first)) = tested.split_last() else { return Ok(all) };
+        all.fixed = find_equal(&tests, first, RANGE_KEY_BYTES)?;
+        let (operator, values) = find(&tests, last, RANGE_KEY_BYTES)?;
         Ok(match (operator, &values[..]) {
             (Operator::Equal, &[value]) => KeyRange { low: Included(value), high: Included(value), ..all },
             (Operator::Less, &[high]) => KeyRange { high: Excluded(high), ..all },

@@ -79,9 +79,7 @@ impl Page {
     }
 
     fn add(&mut self, item: &Item, json: &[u8]) {
-        let others = self.index.as_ref().and_then(|index| index.projected.as_ref());
-        let projected =
-            others.map(|others| item.only(self.key_names().chain(others.iter().map(String::as_str))));
+        let projected = self.index.as_ref().and_then(|index| self.table.projection(index, item));
         let in_index = projected.as_ref().unwrap_or(item);
         self.scanned += 1;
         self.scanned_bytes += in_index.size();

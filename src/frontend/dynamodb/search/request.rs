@@ -223,7 +223,7 @@ impl Search {
                 index.name
             )));
         }
-        let key = index.map_or(&table.key, |index| &index.key);
+        let key = table.search_key(index);
         if let (Extent::Query { .. }, Some(filter)) = (&self.extent, &self.filter)
             && let Some(name) = key.names().find(|name| filter.attributes().any(|used| used == *name))
         {

@@ -16,7 +16,7 @@ use crate::api::ScanRequest;
 use crate::api::index::{QueryRequest, TableQuery};
 use crate::api::requests::ScanSegment;
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::keys::{self, hashed_text, ordered_text, partition_key, sort_key};
+use crate::dynamodb::keys::{self, escaped_text, ordered_text, partition_key, sort_key, term_prefix};
 use crate::dynamodb::table::TableIndex;
 use crate::dynamodb::value::Scalar;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
@@ -86,7 +86,7 @@ fn query_table(
         Unbounded => None,
     };
     Some(Source::Records(ScanRequest {
-        partition_key: Some(partition_key(range.partition)),
+        partition_key: Some(partition_key(range.partition[0])),
         prefix: range.prefix.map(sort_key).unwrap_or_default(),
         start: Some(start),
         end,
@@ -117,18 +117,22 @@ fn scan_table(table: &KnownTable, segment: Segment, after: Option<Key>) -> Resul
 }
 
 fn terms_in(range: &KeyRange<'_>, index: &TableIndex) -> Filter {
-    let front = if index.is_local { String::new() } else { hashed_text(range.partition) };
-    if index.key.sort.is_none() {
+    let front = term_prefix(if index.is_local { &[] } else { &range.partition[..] }, &range.fixed);
+    if index.key.sort.is_empty() {
         return Filter { eq: Some(front), ..Filter::default() };
     }
-    let term = |value: &Scalar| format!("{front}{}", ordered_text(value));
+    let is_last = range.fixed.len() + 1 == index.key.sort.len();
+    let term =
+        |value: &Scalar| front.clone() + &if is_last { ordered_text(value) } else { escaped_text(value) };
+    // The least text that is greater than all terms with this value. If another attribute follows, they go on with the character 0.
+    let after = |value: &Scalar| term(value) + if is_last { "\0" } else { "\x01" };
     let start = match range.low {
         Included(low) => Some(term(low)),
-        Excluded(low) => Some(term(low) + "\0"),
+        Excluded(low) => Some(after(low)),
         Unbounded => None,
     };
     let end = match range.high {
-        Included(high) => Some(term(high) + "\0"),
+        Included(high) => Some(after(high)),
         Excluded(high) => Some(term(high)),
         Unbounded => None,
     };
@@ -159,9 +163,12 @@ impl Source {
         }
         let Some(index) = search.index_in(schema)? else {
             return match &search.extent {
-                Extent::Query { condition, reverse } => {
-                    Ok(query_table(table, &KeyRange::of(condition, &schema.key)?, *reverse, after))
-                }
+                Extent::Query { condition, reverse } => Ok(query_table(
+                    table,
+                    &KeyRange::of(condition, &schema.search_key(None))?,
+                    *reverse,
+                    after,
+                )),
                 Extent::Scan(segment) => scan_table(table, *segment, after),
             };
         };
@@ -182,7 +189,7 @@ impl Source {
         Ok(match &search.extent {
             Extent::Query { condition, reverse } => {
                 let range = KeyRange::of(condition, &index.key)?;
-                let partition_key = index.is_local.then(|| partition_key(range.partition));
+                let partition_key = index.is_local.then(|| partition_key(range.partition[0]));
                 Some(Source::Index(QueryRequest {
                     partition_key,
                     filter: terms_in(&range, index),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::description;
 use crate::api::ChangeKeyspaceError;
+use crate::dynamodb::error::BadInput;
 use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
@@ -15,6 +16,7 @@ use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::modes::ModesUpdate;
 
 const ATTEMPTS: usize = 16;
+const PROTECTED: &str = "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.";
 
 /// Makes the next schema from the present one. `None` deletes the table.
 type Edit<'a> = &'a (dyn Fn(&Table) -> Result<Option<Table>, ApiError> + Sync);
@@ -26,9 +28,12 @@ async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, A
     call.admin()?;
     let _turn = call.turns.change.lock().await;
     for _ in 0..ATTEMPTS {
-        let before = call.newest_table(name).await?;
+        let before = description::find(call, name).await?;
         let after = edit(&before.schema)?.map(Arc::new);
         let change = match after.clone() {
+            None if before.schema.is_protected && !before.is_restoring() => {
+                return Err(BadInput::new(PROTECTED).into());
+            }
             None => KeyspaceChange::Drop(name.to_owned()),
             table => {
                 let modes = ModesUpdate { table, ..ModesUpdate::default() };

@@ -4,20 +4,7 @@ use serde_json::json;
 
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::Call;
-use crate::frontend::dynamodb::error::{ApiError, ErrorType};
-
-/// `DescribeContinuousBackups`.
-pub async fn backups(name: String, call: Call) -> Result<Answer, ApiError> {
-    call.newest_table(&name).await.map_err(|error| match error.kind {
-        ErrorType::ResourceNotFound => ErrorType::TableNotFound.with(format!("Table not found: {name}")),
-        _ => error,
-    })?;
-    let description = json!({
-        "ContinuousBackupsStatus": "DISABLED",
-        "PointInTimeRecoveryDescription": { "PointInTimeRecoveryStatus": "DISABLED" },
-    });
-    Ok(Answer::of("ContinuousBackupsDescription", description))
-}
+use crate::frontend::dynamodb::error::ApiError;
 
 /// `DescribeLimits`. These are Amazon's default quotas, and nothing enforces them.
 pub async fn limits((): (), _: Call) -> Result<Answer, ApiError> {

@@ -6,22 +6,23 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::definition::{self, Settings};
-use super::{description, tags};
+use super::{description, encryption, key_schema, tags};
 use crate::api::{CreateKeyspaceError, NewKeyspaceRequest};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::{GLOBAL_INDEXES, LOCAL_INDEXES};
-use crate::dynamodb::table::Table;
+use crate::dynamodb::table::{Table, TableIndex};
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::frontend::dynamodb::fields::Fields;
 use crate::ring::modes::ModesUpdate;
+use crate::types::attribute::KeyAttribute;
 use crate::types::hash;
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
 
-/// How long the request waits for the level of a new cluster, and then for the indexes of the empty table. Both take a moment, and
-/// many tests use a table without waiting until it is active.
+/// How long the request waits for the level of a new cluster, and then for older releases to build the indexes of the empty
+/// table. Both take a moment, and many tests use a table without waiting until it is active.
 const PATIENCE: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
@@ -38,6 +39,25 @@ fn new_id(call: &Call, now: WallMs) -> String {
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
 
+fn read_indexes(
+    fields: &mut Fields<'_>,
+    definitions: &[KeyAttribute],
+    is_local: bool,
+) -> Result<Vec<TableIndex>, BadInput> {
+    let (parameter, most) = if is_local {
+        ("LocalSecondaryIndexes", LOCAL_INDEXES)
+    } else {
+        ("GlobalSecondaryIndexes", GLOBAL_INDEXES)
+    };
+    let Some(list) = fields.take(parameter) else { return Ok(Vec::new()) };
+    // A list that is too long gives one index too many, which the validation of the table refuses.
+    let indexes = list.first_elements(most)?;
+    if indexes.is_empty() {
+        return Err(BadInput::parameter(format!("List of {parameter} is empty")));
+    }
+    indexes.into_iter().map(|field| definition::index(field, definitions, is_local)).collect()
+}
+
 impl CreateTable {
     pub fn read(fields: &mut Fields<'_>) -> Result<CreateTable, BadInput> {
         if !fields.has("TableName") {
@@ -47,18 +67,10 @@ impl CreateTable {
         }
         let name = fields.table_name()?;
         let settings = Settings::read(fields)?;
-        let definitions = definition::attribute_definitions(fields.required("AttributeDefinitions")?)?;
-        let key = definition::table_key(fields, &definitions)?;
-        let mut indexes = Vec::new();
-        if let Some(local) = fields.take("LocalSecondaryIndexes") {
-            indexes
-                .extend(local.list(1..=LOCAL_INDEXES, |field| definition::index(field, &definitions, true))?);
-        }
-        if let Some(global) = fields.take("GlobalSecondaryIndexes") {
-            indexes.extend(
-                global.list(1..=GLOBAL_INDEXES, |field| definition::index(field, &definitions, false))?,
-            );
-        }
+        let definitions = key_schema::definitions(fields.required("AttributeDefinitions")?)?;
+        let key = key_schema::simple(fields, &definitions)?;
+        let mut indexes = read_indexes(fields, &definitions, true)?;
+        indexes.extend(read_indexes(fields, &definitions, false)?);
         let table = Table {
             id: String::new(),
             created_ms: WallMs(0),
@@ -69,13 +81,10 @@ impl CreateTable {
             capacity: settings.capacity,
             class: settings.class.map(str::to_owned),
             tags: fields.optional("Tags", tags::read)?.unwrap_or_default(),
+            encryption: fields.optional("SSESpecification", encryption::read)?.flatten(),
         };
         table.validate()?;
-        if table.key_attributes().len() != definitions.len() {
-            return Err(BadInput::parameter(
-                "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
-            ));
-        }
+        key_schema::check_all_used(&definitions, &table)?;
         definition::check_billing(&table, settings.is_provisioned.unwrap_or(true))?;
         Ok(CreateTable { name, table })
     }
@@ -83,7 +92,7 @@ impl CreateTable {
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
         let table = self.create(&call).await?;
         let built = async {
-            while !call.node.building_indexes(table.map.clone(), table.id).await.is_empty() {
+            while !description::building(&call, &table).await.is_empty() {
                 sleep(ASK_EVERY).await;
             }
         };
@@ -94,6 +103,7 @@ impl CreateTable {
     async fn create(self, call: &Call) -> Result<KnownTable, ApiError> {
         let CreateTable { name, table } = self;
         let by = call.admin()?;
+        encryption::check(call, table.encryption.as_ref())?;
         let mut maps = call.node.guard().map.clone();
         let _ = timeout(PATIENCE, maps.wait_for(|map| map.level.brings().dynamodb)).await;
         let _turn = call.turns.change.lock().await;

@@ -1,15 +1,17 @@
 //! The parameters that `CreateTable` and `UpdateTable` share.
 
-use crate::dynamodb::error::{BadInput, echo};
-use crate::dynamodb::keys::KeySchema;
-use crate::dynamodb::limits::{GLOBAL_INDEXES, LOCAL_INDEXES, PROJECTED_ATTRIBUTES};
+use super::key_schema;
+use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::KEY_NAME_BYTES;
 use crate::dynamodb::table::{Capacity, Table, TableIndex, Units};
-use crate::frontend::dynamodb::fields::{Field, Fields, violation};
-use crate::types::attribute::{KeyAttribute, ScalarType};
+use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::types::attribute::KeyAttribute;
 
-const DEFINITIONS_MAX: usize = 2 * (1 + GLOBAL_INDEXES + LOCAL_INDEXES);
-/// Amazon allows so many attributes in the key of a global index.
-const KEY_ELEMENTS_MAX: usize = 8;
+/// The `NonKeyAttributes` of one index.
+const NON_KEY_ATTRIBUTES: usize = 20;
+const UNITS_MAX: i64 = 1_000_000_000_000;
+/// As a maximum of `OnDemandThroughput`, this means none.
+const UNLIMITED: i64 = -1;
 
 /// The names of a parameter that has [`Units`], and of its two members.
 pub struct UnitNames {
@@ -51,21 +53,14 @@ impl Settings {
     }
 }
 
-/// A feature that is left out may be switched off, because tools send that with each table.
+/// A stream may be switched off, because tools send that with each table. They also send the view type of an earlier stream.
 fn refuse_left_out(fields: &mut Fields<'_>) -> Result<(), BadInput> {
-    let mut is_on = |parameter, switch, details: &[&'static str]| {
-        let Some(field) = fields.take(parameter) else { return Ok(false) };
-        field.object(|fields| {
-            for detail in details {
-                fields.take(detail);
-            }
-            Ok(fields.optional(switch, Field::flag)? == Some(true))
-        })
+    let is_enabled = |fields: &mut Fields<'_>| {
+        fields.take("StreamViewType");
+        fields.required("StreamEnabled")?.flag()
     };
-    let what = if is_on("StreamSpecification", "StreamEnabled", &["StreamViewType"])? {
+    let what = if fields.optional("StreamSpecification", |field| field.object(is_enabled))? == Some(true) {
         "StreamEnabled: after `quoral keyspace update TABLE --feed`, `quoral watch --keyspace TABLE` shows the changes of a table"
-    } else if is_on("SSESpecification", "Enabled", &["SSEType", "KMSMasterKeyId"])? {
-        "SSESpecification: encrypt the disks of the nodes"
     } else if fields.has("ResourcePolicy") {
         "ResourcePolicy: in a cluster with a key, `quoral user grant` gives rights on a table"
     } else if fields.has("ReplicaUpdates") {
@@ -77,11 +72,21 @@ fn refuse_left_out(fields: &mut Fields<'_>) -> Result<(), BadInput> {
 }
 
 fn units(fields: &mut Fields<'_>, names: &UnitNames, least: i64) -> Result<Option<Units>, BadInput> {
-    let Some(field) = fields.take(names.parameter) else { return Ok(None) };
-    field.object(|fields| {
-        let mut number = |name| fields.optional(name, |field| field.integer(least..=i64::MAX));
-        Ok(Some(Units { read: number(names.read)?, write: number(names.write)? }))
-    })
+    let UnitNames { parameter, read, write } = *names;
+    let Some(field) = fields.take(parameter) else { return Ok(None) };
+    let units = field.object(|fields| {
+        let mut number = |name| match fields.optional(name, |field| field.integer(least..=i64::MAX))? {
+            Some(number) if number == 0 || number > UNITS_MAX => {
+                Err(BadInput::new(format!("Given value {number} for {name} is out of bounds")))
+            }
+            number => Ok(number),
+        };
+        Ok(Units { read: number(read)?, write: number(write)? })
+    })?;
+    if units == Units::default() {
+        return Err(BadInput::parameter(format!("{parameter} must have {read}, {write}, or both")));
+    }
+    Ok(Some(units))
 }
 
 pub fn capacity(fields: &mut Fields<'_>) -> Result<Capacity, BadInput> {
@@ -89,101 +94,48 @@ pub fn capacity(fields: &mut Fields<'_>) -> Result<Capacity, BadInput> {
     if provisioned.is_some_and(|units| units.read.is_none() || units.write.is_none()) {
         return Err(BadInput::parameter("ReadCapacityUnits and WriteCapacityUnits must both be specified"));
     }
-    // A maximum of -1 means none.
-    Ok(Capacity { provisioned, on_demand: units(fields, &ON_DEMAND, -1)?, warm: units(fields, &WARM, 1)? })
+    Ok(Capacity {
+        provisioned,
+        on_demand: units(fields, &ON_DEMAND, UNLIMITED)?,
+        warm: units(fields, &WARM, 1)?,
+    })
 }
 
 /// The table and its global indexes must have a provisioned throughput exactly if that is the billing mode.
 pub fn check_billing(table: &Table, is_provisioned: bool) -> Result<(), BadInput> {
-    let global = table.indexes.iter().filter(|index| !index.is_local);
-    let of_indexes = global.map(|index| (index.capacity, format!(" for index {}", index.name)));
-    for (capacity, place) in [(table.capacity, String::new())].into_iter().chain(of_indexes) {
-        let problem = match (is_provisioned, capacity.provisioned) {
-            (true, None) => {
-                "ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED"
-            }
-            (false, Some(_)) => {
-                "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST"
-            }
-            (true, Some(_)) | (false, None) => continue,
-        };
-        return Err(BadInput::parameter(format!("{problem}{place}")));
+    let is_wrong = |capacity: Capacity| capacity.provisioned.is_some() != is_provisioned;
+    if is_wrong(table.capacity) {
+        return Err(BadInput::parameter(if is_provisioned {
+            "ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED"
+        } else {
+            "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST"
+        }));
     }
-    Ok(())
-}
-
-pub fn attribute_definitions(field: Field<'_>) -> Result<Vec<KeyAttribute>, BadInput> {
-    let definition = |fields: &mut Fields<'_>| {
-        let kind = match fields.required("AttributeType")?.choice(&["B", "N", "S"])? {
-            "B" => ScalarType::Binary,
-            "N" => ScalarType::Number,
-            _ => ScalarType::String,
-        };
-        Ok(KeyAttribute { name: fields.required("AttributeName")?.text()?, kind })
-    };
-    field.list(0..=DEFINITIONS_MAX, |field| field.object(definition))
-}
-
-/// The name and the `KeyType` of each element of a `KeySchema`.
-fn key_elements(fields: &mut Fields<'_>) -> Result<Vec<(String, &'static str)>, BadInput> {
-    let element = |fields: &mut Fields<'_>| {
-        Ok((
-            fields.required("AttributeName")?.text()?,
-            fields.required("KeyType")?.choice(&["HASH", "RANGE"])?,
-        ))
-    };
-    fields.required("KeySchema")?.list(1..=KEY_ELEMENTS_MAX, |field| field.object(element))
-}
-
-fn key_schema(elements: &[(String, &str)], definitions: &[KeyAttribute]) -> Result<KeySchema, BadInput> {
-    if elements.len() > definitions.len() {
-        return Err(BadInput::new("Invalid KeySchema: Some index key attribute have no definition"));
-    }
-    let defined = |name: &String| {
-        let problem = format!(
-            "Some index key attributes are not defined in AttributeDefinitions. Keys: [{}]",
-            echo(name)
-        );
-        definitions.iter().find(|known| known.name == *name).cloned().ok_or(BadInput::parameter(problem))
-    };
-    match elements {
-        [(hash, "HASH")] => Ok(KeySchema { partition: defined(hash)?, sort: None }),
-        [(hash, "HASH"), (range, "RANGE")] => {
-            Ok(KeySchema { partition: defined(hash)?, sort: Some(defined(range)?) })
-        }
-        [(_, "RANGE"), ..] => {
-            Err(BadInput::new("Invalid KeySchema: The first KeySchemaElement is not a HASH key type"))
-        }
-        _ => Err(BadInput::new(
-            "Invalid KeySchema: Quoral does not support several HASH or RANGE attributes in one key; join them into one attribute",
-        )),
-    }
-}
-
-pub fn table_key(fields: &mut Fields<'_>, definitions: &[KeyAttribute]) -> Result<KeySchema, BadInput> {
-    let elements = key_elements(fields)?;
-    if elements.len() > 2 {
-        let show = |(name, kind): &(String, &str)| {
-            format!("KeySchemaElement(attributeName={}, keyType={kind})", echo(name))
-        };
-        let shown = format!("'[{}]'", Vec::from_iter(elements.iter().map(show)).join(", "));
-        return Err(violation(Some(&shown), "keySchema", "Member must have length less than or equal to 2"));
-    }
-    key_schema(&elements, definitions)
+    let wrong = table.indexes.iter().find(|index| !index.is_local && is_wrong(index.capacity));
+    let Some(TableIndex { name, .. }) = wrong else { return Ok(()) };
+    Err(BadInput::parameter(if is_provisioned {
+        format!("ProvisionedThroughput must be specified for index: {name}")
+    } else {
+        format!(
+            "ProvisionedThroughput should not be specified for index: {name} when BillingMode is PAY_PER_REQUEST"
+        )
+    }))
 }
 
 fn projected(fields: &mut Fields<'_>) -> Result<Option<Vec<String>>, BadInput> {
-    let kind = fields.required("ProjectionType")?.choice(&["ALL", "INCLUDE", "KEYS_ONLY"])?;
-    let others =
-        fields.optional("NonKeyAttributes", |field| field.list(1..=PROJECTED_ATTRIBUTES, Field::text))?;
+    let kind = fields.optional("ProjectionType", |field| field.choice(&["ALL", "INCLUDE", "KEYS_ONLY"]))?;
+    let others = fields.optional("NonKeyAttributes", |field| {
+        field.list(1..=NON_KEY_ATTRIBUTES, |name| name.short_text(KEY_NAME_BYTES))
+    })?;
     match (kind, others) {
-        ("ALL", None) => Ok(None),
-        ("KEYS_ONLY", None) => Ok(Some(Vec::new())),
-        ("INCLUDE", Some(others)) => Ok(Some(others)),
-        (_, None) => {
+        (None, _) => Err(BadInput::parameter("Unknown ProjectionType: null")),
+        (Some("ALL"), None) => Ok(None),
+        (Some("KEYS_ONLY"), None) => Ok(Some(Vec::new())),
+        (Some("INCLUDE"), Some(others)) => Ok(Some(others)),
+        (Some(_), None) => {
             Err(BadInput::parameter("ProjectionType is INCLUDE, but NonKeyAttributes is not specified"))
         }
-        (_, Some(_)) => {
+        (Some(kind), Some(_)) => {
             Err(BadInput::parameter(format!("ProjectionType is {kind}, but NonKeyAttributes is specified")))
         }
     }
@@ -193,7 +145,11 @@ pub fn index(field: Field<'_>, definitions: &[KeyAttribute], is_local: bool) -> 
     field.object(|fields| {
         Ok(TableIndex {
             name: fields.required("IndexName")?.name()?,
-            key: key_schema(&key_elements(fields)?, definitions)?,
+            key: if is_local {
+                key_schema::simple(fields, definitions)?.into()
+            } else {
+                key_schema::global(fields, definitions)?
+            },
             is_local,
             is_added: false,
             projected: fields.required("Projection")?.object(projected)?,

@@ -1,37 +1,64 @@
-//! The description of a table. Its item count and its size are estimates, and those of its indexes are always 0.
+//! The description of a table. Item counts and sizes are estimates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::definition::{ON_DEMAND, PROVISIONED, UnitNames, WARM};
-use crate::dynamodb::keys::KeySchema;
+use super::encryption;
+use crate::dynamodb::index_key::IndexKey;
 use crate::dynamodb::table::{Capacity, TableIndex, Units};
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
-use crate::frontend::dynamodb::error::ApiError;
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::security::login::{Need, Target};
 use crate::types::sizes::KeyspaceSize;
 
 /// Amazon's warm throughput of a new table. Terraform waits until a description has one.
 const DEFAULT_WARM: Units = Units { read: Some(12_000), write: Some(4_000) };
 
+/// What the nodes know of a table beyond its schema.
+#[derive(Default)]
+struct State {
+    /// The names of the indexes that can't be queried yet.
+    building: BTreeSet<String>,
+    size: KeyspaceSize,
+    index_sizes: BTreeMap<String, KeyspaceSize>,
+}
+
+/// Finds the newest schema. Unlike the operations on items, those on tables name the table that is missing.
+pub async fn find(call: &Call, name: &str) -> Result<KnownTable, ApiError> {
+    call.newest_table(name).await.map_err(|error| match error.kind {
+        ErrorType::ResourceNotFound => {
+            error.kind.with(format!("Requested resource not found: Table: {name} not found"))
+        }
+        _ => error,
+    })
+}
+
 /// `DescribeTable`. A waiter that polls several nodes must not see an older schema after a newer one.
 pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
-    let table = call.newest_table(&name).await?;
+    let table = find(&call, &name).await?;
     Ok(Answer::of("Table", of(&call, &table).await))
 }
 
+/// The names of the indexes that are still being created. One that was declared with its table needs no build, except in older releases.
+pub async fn building(call: &Call, table: &KnownTable) -> BTreeSet<String> {
+    let needs_build = |index: &TableIndex| index.is_added || !table.map.level.brings().ready_indexes;
+    if !table.schema.indexes.iter().any(needs_build) {
+        return BTreeSet::new();
+    }
+    let mut building = call.node.building_indexes(table.map.clone(), table.id).await;
+    building.retain(|name| table.schema.index(name).is_some_and(needs_build));
+    building
+}
+
 pub async fn of(call: &Call, table: &KnownTable) -> Value {
-    let (building, size) =
-        tokio::join!(call.node.building_indexes(table.map.clone(), table.id), visible_size(call, table));
+    let (building, size) = tokio::join!(building(call, table), visible_size(call, table));
     let is_creating = table.is_restoring()
         || table.schema.indexes.iter().any(|index| !index.is_added && building.contains(&index.name));
-    let mut description =
-        with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &building);
-    description["ItemCount"] = size.live_rows.into();
-    description["TableSizeBytes"] = size.live_bytes.into();
-    description
+    let state = State { building, size, index_sizes: call.node.index_sizes(table.id, size) };
+    with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &state)
 }
 
 /// The size tells of the items of all users. So it is zero unless the caller may read the whole table, or has the right `monitor`.
@@ -46,10 +73,10 @@ async fn visible_size(call: &Call, table: &KnownTable) -> KeyspaceSize {
 }
 
 pub fn of_deleted(call: &Call, table: &KnownTable) -> Value {
-    with_status(call, table, "DELETING", &BTreeSet::new())
+    with_status(call, table, "DELETING", &State::default())
 }
 
-fn with_status(call: &Call, table: &KnownTable, status: &str, building: &BTreeSet<String>) -> Value {
+fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> Value {
     let schema = &table.schema;
     let arn = format!("arn:aws:dynamodb:{}:000000000000:table/{}", call.region, table.name);
     let definitions = schema.key_attributes().into_iter();
@@ -63,20 +90,22 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, building: &BTreeSe
         "TableStatus": status,
         "CreationDateTime": schema.created_ms.0 as f64 / 1_000.0,
         "AttributeDefinitions": Value::from_iter(definitions),
-        "KeySchema": key_schema(&schema.key),
+        "KeySchema": key_schema(&schema.search_key(None)),
         "BillingModeSummary": { "BillingMode": billing },
         "DeletionProtectionEnabled": schema.is_protected,
-        "ItemCount": 0,
-        "TableSizeBytes": 0,
+        "ItemCount": state.size.live_rows,
+        "TableSizeBytes": state.size.live_bytes,
     });
     add_capacity(&mut description, schema.capacity);
     if let Some(class) = &schema.class {
         description["TableClassSummary"] = json!({ "TableClass": class });
     }
+    if let Some(encryption) = encryption::describe(call, schema.encryption.as_ref()) {
+        description["SSEDescription"] = encryption;
+    }
     for (member, is_local) in [("LocalSecondaryIndexes", true), ("GlobalSecondaryIndexes", false)] {
         let indexes = schema.indexes.iter().filter(|index| index.is_local == is_local);
-        let indexes =
-            Vec::from_iter(indexes.map(|index| of_index(index, &arn, building.contains(&index.name))));
+        let indexes = Vec::from_iter(indexes.map(|index| of_index(index, &arn, state)));
         if !indexes.is_empty() {
             description[member] = indexes.into();
         }
@@ -84,7 +113,10 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, building: &BTreeSe
     description
 }
 
-fn of_index(index: &TableIndex, table_arn: &str, is_building: bool) -> Value {
+fn of_index(index: &TableIndex, table_arn: &str, state: &State) -> Value {
+    let is_building = state.building.contains(&index.name);
+    // Without a sample, the best guess is that the index has all items.
+    let size = state.index_sizes.get(&index.name).unwrap_or(&state.size);
     let projection = match &index.projected {
         None => json!({ "ProjectionType": "ALL" }),
         Some(others) if others.is_empty() => json!({ "ProjectionType": "KEYS_ONLY" }),
@@ -95,8 +127,8 @@ fn of_index(index: &TableIndex, table_arn: &str, is_building: bool) -> Value {
         "IndexArn": format!("{table_arn}/index/{}", index.name),
         "KeySchema": key_schema(&index.key),
         "Projection": projection,
-        "ItemCount": 0,
-        "IndexSizeBytes": 0,
+        "ItemCount": size.live_rows,
+        "IndexSizeBytes": size.live_bytes,
     });
     if !index.is_local {
         description["IndexStatus"] = if is_building { "CREATING" } else { "ACTIVE" }.into();
@@ -108,8 +140,9 @@ fn of_index(index: &TableIndex, table_arn: &str, is_building: bool) -> Value {
     description
 }
 
-fn key_schema(key: &KeySchema) -> Value {
-    let elements = key.names().zip(["HASH", "RANGE"]);
+fn key_schema(key: &IndexKey) -> Value {
+    let elements =
+        key.names().zip(key.partition.iter().map(|_| "HASH").chain(key.sort.iter().map(|_| "RANGE")));
     elements.map(|(name, kind)| json!({ "AttributeName": name, "KeyType": kind })).collect()
 }
 

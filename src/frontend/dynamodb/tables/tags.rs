@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::change;
 use crate::dynamodb::error::{BadInput, echo};
-use crate::dynamodb::limits::TAGS;
+use crate::dynamodb::limits::{TAG_KEY_CHARS, TAGS};
 use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::Call;
@@ -21,9 +21,19 @@ pub struct TagChange {
 }
 
 pub fn read(field: Field<'_>) -> Result<BTreeMap<String, String>, BadInput> {
-    let tag =
-        |fields: &mut Fields<'_>| Ok((fields.required("Key")?.text()?, fields.required("Value")?.text()?));
-    Ok(field.list(0..=TAGS, |field| field.object(tag))?.into_iter().collect())
+    let tag = |fields: &mut Fields<'_>| {
+        Ok((fields.required("Key")?.short_text(TAG_KEY_CHARS)?, fields.required("Value")?.text()?))
+    };
+    let mut tags = BTreeMap::new();
+    for (key, value) in field.list(0..=TAGS, |field| field.object(tag))? {
+        if tags.contains_key(&key) {
+            let problem =
+                format!("Duplicate Tag Keys provided as input: Duplicate Tag Key found {}", echo(&key));
+            return Err(BadInput::parameter(problem));
+        }
+        tags.insert(key, value);
+    }
+    Ok(tags)
 }
 
 /// The name of the table in `ResourceArn`.
@@ -53,7 +63,7 @@ impl TagChange {
 
     pub fn untag(fields: &mut Fields<'_>) -> Result<TagChange, BadInput> {
         let table = resource(fields)?;
-        let removed = fields.required("TagKeys")?.list(0..=TAGS, Field::text)?;
+        let removed = fields.required("TagKeys")?.list(0..=TAGS, |key| key.short_text(TAG_KEY_CHARS))?;
         Ok(TagChange { table, added: BTreeMap::new(), removed })
     }
 

@@ -2,8 +2,9 @@
 
 use serde_json::json;
 
-use super::change;
+use super::{change, description};
 use crate::dynamodb::error::BadInput;
+use crate::dynamodb::limits::KEY_NAME_BYTES;
 use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::Call;
@@ -21,7 +22,7 @@ impl TtlChange {
     pub fn read(fields: &mut Fields<'_>) -> Result<TtlChange, BadInput> {
         let table = fields.table_name()?;
         fields.required("TimeToLiveSpecification")?.object(|fields| {
-            let attribute = fields.required("AttributeName")?.text()?;
+            let attribute = fields.required("AttributeName")?.short_text(KEY_NAME_BYTES)?;
             Ok(TtlChange { table, attribute, enables: fields.required("Enabled")?.flag()? })
         })
     }
@@ -53,7 +54,7 @@ impl TtlChange {
 
 /// `DescribeTimeToLive`.
 pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
-    let description = match &call.newest_table(&name).await?.schema.ttl_attribute {
+    let description = match &description::find(&call, &name).await?.schema.ttl_attribute {
         Some(attribute) => json!({ "TimeToLiveStatus": "ENABLED", "AttributeName": attribute }),
         None => json!({ "TimeToLiveStatus": "DISABLED" }),
     };

@@ -1,10 +1,12 @@
 //! `UpdateTable`.
 
+use std::collections::BTreeSet;
+
 use super::definition::{self, Settings};
-use super::{change, description};
+use super::{change, description, encryption, key_schema};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::GLOBAL_INDEXES;
-use crate::dynamodb::table::{Capacity, Table, TableIndex, Units};
+use crate::dynamodb::table::{Capacity, Encryption, Table, TableIndex, Units};
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::Call;
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
@@ -14,6 +16,8 @@ use crate::types::attribute::KeyAttribute;
 pub struct UpdateTable {
     name: String,
     settings: Settings,
+    /// `Some(None)` switches it off.
+    encryption: Option<Option<Encryption>>,
     index_updates: Vec<IndexUpdate>,
 }
 
@@ -58,6 +62,14 @@ impl IndexUpdate {
         }
     }
 
+    fn name(&self) -> &str {
+        match self {
+            IndexUpdate::Create(TableIndex { name, .. })
+            | IndexUpdate::Update(name, _)
+            | IndexUpdate::Delete(name) => name,
+        }
+    }
+
     fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
         match self {
             IndexUpdate::Create(index) if table.index(&index.name).is_some() => {
@@ -78,10 +90,11 @@ impl UpdateTable {
     pub fn read(fields: &mut Fields<'_>) -> Result<UpdateTable, BadInput> {
         let name = fields.table_name()?;
         let definitions =
-            fields.optional("AttributeDefinitions", definition::attribute_definitions)?.unwrap_or_default();
+            fields.optional("AttributeDefinitions", key_schema::definitions)?.unwrap_or_default();
         if fields.rest().is_empty() {
             return Err(BadInput::new(
-                "At least one of ProvisionedThroughput, BillingMode, GlobalSecondaryIndexUpdates or another setting is required",
+                "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification \
+                 or ReplicaUpdates is required",
             ));
         }
         let settings = Settings::read(fields)?;
@@ -91,7 +104,14 @@ impl UpdateTable {
             })?,
             None => Vec::new(),
         };
-        Ok(UpdateTable { name, settings, index_updates })
+        let mut names = BTreeSet::new();
+        if let Some(twice) = index_updates.iter().map(IndexUpdate::name).find(|name| !names.insert(*name)) {
+            return Err(BadInput::parameter(format!(
+                "Only one global secondary index update per index is allowed simultaneously. Index: {twice}"
+            )));
+        }
+        let encryption = fields.optional("SSESpecification", encryption::read)?;
+        Ok(UpdateTable { name, settings, encryption, index_updates })
     }
 
     fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
@@ -107,6 +127,9 @@ impl UpdateTable {
         merge(&mut table.capacity, capacity);
         table.is_protected = is_protected.unwrap_or(table.is_protected);
         table.class = class.map(str::to_owned).or(table.class.take());
+        if let Some(encryption) = &self.encryption {
+            table.encryption.clone_from(encryption);
+        }
         for update in &self.index_updates {
             update.apply(table)?;
         }
@@ -119,6 +142,12 @@ impl UpdateTable {
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        encryption::check(&call, self.encryption.as_ref().and_then(Option::as_ref))?;
+        if self.index_updates.iter().filter(|update| !matches!(update, IndexUpdate::Update(..))).count() > 1 {
+            return Err(ErrorType::LimitExceeded.with(
+                "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table",
+            ));
+        }
         let table = change::update(&call, &self.name, |table| self.apply(table)).await?;
         Ok(Answer::of("TableDescription", description::of(&call, &table).await))
     }
