@@ -20,6 +20,7 @@ PROGRAMS = {
     "node": ["node", f"{INSTALLED}/node/programs.mjs"],
     "go": [f"{INSTALLED}/go"],
     "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{INSTALLED}/java/*", f"{HERE}/Programs.java"],
+    "tofu": [f"{HERE}/tofu"],
 }
 
 
