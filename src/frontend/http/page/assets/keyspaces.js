@@ -26,7 +26,7 @@ function optionsOf(policy) {
     ttl_attribute ? `ttl attribute: ${ttl_attribute}` : "",
     indexes.length ? `${count(indexes.length, "index", "indexes")}: ${indexes.join(", ")}` : "",
   ].filter(Boolean);
-  return lines.length ? lines.map((line) => h("div", {}, cut(line))) : "–";
+  return lines.length ? lines.map((line) => h("div", { class: "option", title: line }, line)) : "–";
 }
 
 /** @param {Snapshot} data @param {string} filter @param {boolean} showsAll */
