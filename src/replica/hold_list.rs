@@ -129,7 +129,7 @@ pub enum Presence {
     Answers(Option<Nonce>),
 }
 
-/// The runners that don't answer, each with the time at which this node noticed that.
+/// The runners that don't answer, each with the time at which this node first looked at one of its holds and noticed that.
 #[derive(Debug, Default)]
 pub struct SilentRunners(BTreeMap<NodeId, Mono>);
 
@@ -147,11 +147,15 @@ impl SilentRunners {
         presence_of: impl Fn(NodeId) -> Presence,
         is_first: impl FnOnce() -> bool,
     ) -> bool {
-        let is_left = listed.run_by.is_some_and(|run_by| match presence_of(run_by.node) {
-            Presence::Answers(process) => process != Some(run_by.process),
-            Presence::Silent => listed.since < *self.0.entry(run_by.node).or_insert(now) + LATE_VOTES,
+        let left_at = listed.run_by.and_then(|run_by| match presence_of(run_by.node) {
+            Presence::Answers(process) => (process != Some(run_by.process)).then_some(listed.since),
+            Presence::Silent => {
+                let noticed = *self.0.entry(run_by.node).or_insert(now);
+                (listed.since < noticed + LATE_VOTES).then_some(listed.since.max(noticed))
+            }
         });
-        let due = if is_left { listed.since } else { listed.since + HOLD_PATIENCE };
+        let patience_ends = listed.since + HOLD_PATIENCE;
+        let due = left_at.map_or(patience_ends, |at| at.min(patience_ends));
         due + OTHERS_AFTER <= now || (due <= now && is_first())
     }
 }
