@@ -219,12 +219,13 @@ pub trait SiteHandler: Guarded {
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
     fn redis_nodes(&self) -> Vec<(NodeId, String)>;
-    /// Reads keys like [`KvHandler::transact_get`], and keeps others from writing them if the cluster has level 14. The values
-    /// count only if [`RedisHandler::transact_held`] is then applied.
+    /// Reads keys like [`KvHandler::transact_get`], and may keep others from writing them if the cluster has level 14. Values
+    /// that are held count only if [`RedisHandler::transact_held`] is then applied.
     fn hold_keys<'a>(
         &'a self,
         caller: &'a Caller,
         request: Valid<TransactGetRequest>,
+        holding: transaction::Holding,
     ) -> BoxFuture<'a, Result<transaction::HeldValues, Failure>>;
     /// Runs a transaction like [`KvHandler::transact`]. If its keys are `held`, it must name them in the order of their read.
     fn transact_held<'a>(

@@ -70,6 +70,14 @@ pub type Commit = Box<dyn FnOnce(Vec<Action>) -> BoxFuture<'static, Result<Trans
 /// Keys that were read and are still held, until they get their changes or this is dropped.
 pub struct HeldKeys(pub Commit);
 
+/// When a read of keys that are to be changed takes holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holding {
+    Always,
+    /// Only if writers keep it from finding the values of one instant.
+    IfDisturbed,
+}
+
 /// The values of keys in the order of the request, and the holds on them if there are any.
 pub type HeldValues = (Vec<Register>, Option<HeldKeys>);
 

@@ -1,6 +1,6 @@
 //! Runs a program on several keys atomically. It reads the keys at one instant, runs the program on this node, and commits the
 //! changes as a transaction, on the condition that no key has changed. If one has, it begins again, and this time holds
-//! the keys from its read to its commit. So it does not starve beside other writers.
+//! the keys from its read to its commit. So it does not starve beside other writers. It does that at once if they disturb its read.
 //!
 //! 1. A program that changes nothing takes effect at the instant of its read, and needs no commit. But only a commit proves that holds have lasted.
 //! 2. A program never runs again after a commit that may have been applied.
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::scope::{Scope, WRITE_TIME_MIN, random};
 use super::scripts;
 use super::watch::{WATCH_FAILED, WatchedKeys};
-use crate::api::transaction::{Action, HeldKeys, NamedKey, TransactGetRequest, TransactRequest};
+use crate::api::transaction::{Action, HeldKeys, Holding, NamedKey, TransactGetRequest, TransactRequest};
 use crate::lua;
 use crate::redis::reply::Reply;
 use crate::redis::slot::Stored;
@@ -112,13 +112,15 @@ impl AtomicRun<'_> {
                 turns.push(timeout_at(last_start, turn).await.map_err(|_| conflict())?);
             }
         }
-        let mut holds_first = false;
+        let mut holding = Holding::IfDisturbed;
         loop {
-            let failure = match self.attempt(holds_first).await {
+            let failure = match self.attempt(holding).await {
                 Ok(reply) => return Ok(reply),
                 Err(failure) => failure,
             };
-            holds_first |= failure.cause == Cause::Conflict && self.program.writes();
+            if failure.cause == Cause::Conflict {
+                holding = Holding::Always;
+            }
             let pause = match (failure.applied, &failure.cause) {
                 (Applied::No, Cause::Conflict) => Duration::from_micros(random() % PAUSE_MICROS),
                 (Applied::No, Cause::Overloaded(delay)) => *delay,
@@ -131,8 +133,8 @@ impl AtomicRun<'_> {
         }
     }
 
-    async fn attempt(&self, holds_first: bool) -> Result<Bytes, Failure> {
-        let (registers, held_keys) = self.read(holds_first).await?;
+    async fn attempt(&self, holding: Holding) -> Result<Bytes, Failure> {
+        let (registers, held_keys) = self.read(holding).await?;
         let registers = Arc::new(registers);
         if self.watched.iter().any(|(key, stamp)| stamp.get() != Some(&registers[key].stamp)) {
             return Ok(Reply::NullArray.to_bytes(self.scope.protocol));
@@ -148,7 +150,7 @@ impl AtomicRun<'_> {
     }
 
     /// An empty or too long key reads as absent, as in a program on one key. Only creating it is an error.
-    async fn read(&self, holds: bool) -> Result<(Registers, Option<HeldKeys>), Failure> {
+    async fn read(&self, holding: Holding) -> Result<(Registers, Option<HeldKeys>), Failure> {
         let mut registers = Registers::new();
         let mut names = Vec::new();
         let mut keys = Vec::new();
@@ -166,8 +168,8 @@ impl AtomicRun<'_> {
         let Scope { server, caller, .. } = self.scope;
         let request =
             TransactGetRequest { keys, timeout: self.time_left() }.validate_up_to(LARGE_TRANSACTION_KEYS)?;
-        let (found, held_keys) = if holds {
-            server.node.hold_keys(caller, request).await?
+        let (found, held_keys) = if self.program.writes() {
+            server.node.hold_keys(caller, request, holding).await?
         } else {
             (server.node.transact_get(caller, request).await?, None)
         };

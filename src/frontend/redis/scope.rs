@@ -36,8 +36,6 @@ use crate::version::record::{Live, Payload};
 pub const WRITE_TIME_MIN: Duration = Duration::from_secs(1);
 /// The least time between two warnings of transactions that are too large.
 const WARN_EVERY: Duration = Duration::from_secs(600);
-const SIZE_ADVICE: &str = "Send fewer keys at a time. If a MULTI block without WATCH need not be atomic, send it as a plain pipeline, or set \
-    redis.loose_transactions = true (see docs/redis.md of Quoral)";
 
 /// What all connections of the port share.
 pub struct Server {
@@ -88,6 +86,24 @@ pub fn error_of(failure: &Failure) -> Reply {
         (_, Cause::Conflict) => format!("TRYAGAIN {failure}"),
         _ => format!("NOREPLICAS {failure}"),
     })
+}
+
+fn too_large(problem: &str) -> Reply {
+    Reply::error(format!(
+        "ERR {problem}. Nothing was changed. Send fewer keys at a time. If a MULTI block without WATCH need not be atomic, send it as a \
+         plain pipeline, or set redis.loose_transactions = true (see docs/redis.md of Quoral)"
+    ))
+}
+
+fn check_key_bytes(keys: &BTreeSet<&Bytes>) -> Result<(), Reply> {
+    // A longer key reads as absent, and is no part of the transaction.
+    let bytes: usize = keys.iter().map(|key| key.len()).filter(|bytes| *bytes <= PARTITION_KEY_BYTES).sum();
+    if bytes > LARGE_TRANSACTION_KEY_BYTES {
+        return Err(too_large(&format!(
+            "the keys of the transaction have {bytes} bytes together, and the limit is {LARGE_TRANSACTION_KEY_BYTES}"
+        )));
+    }
+    Ok(())
 }
 
 /// Only the wrong answer of another node causes this failure.
@@ -164,40 +180,28 @@ impl Scope {
         if count > TRANSACTION_KEYS
             && let Err(Invalid { problem, .. }) = level.require(Feature::LargeTransactions)
         {
-            return Err(self.refuse_size(&format!("{}. The cluster {problem}", too_many(TRANSACTION_KEYS))));
+            return Err(too_large(&format!("{}. The cluster {problem}", too_many(TRANSACTION_KEYS))));
         }
         if count > LARGE_TRANSACTION_KEYS {
-            return Err(self.refuse_size(&too_many(LARGE_TRANSACTION_KEYS)));
+            return Err(too_large(&too_many(LARGE_TRANSACTION_KEYS)));
         }
         Ok(())
     }
 
-    /// Refuses an atomic program with these keys, if they are too many or too long together.
+    /// Refuses an atomic program with these keys, if they are too many or too long together. The refusal is logged too, because caches
+    /// such as Keyv hide all errors from their callers.
     pub fn check_keys(&self, keys: &BTreeSet<&Bytes>) -> Result<(), Reply> {
-        self.check_key_count(keys.len())?;
-        // A longer key reads as absent, and is no part of the transaction.
-        let bytes: usize =
-            keys.iter().map(|key| key.len()).filter(|bytes| *bytes <= PARTITION_KEY_BYTES).sum();
-        if bytes > LARGE_TRANSACTION_KEY_BYTES {
-            return Err(self.refuse_size(&format!(
-                "the keys of the transaction have {bytes} bytes together, and the limit is {LARGE_TRANSACTION_KEY_BYTES}"
-            )));
+        let checked = self.check_key_count(keys.len()).and_then(|()| check_key_bytes(keys));
+        if let Err(Reply::Error(text)) = &checked {
+            let now = Instant::now();
+            let mut warned = self.server.warned_of_size.lock();
+            if warned.is_none_or(|at| at + WARN_EVERY <= now) {
+                *warned = Some(now);
+                let text = String::from_utf8_lossy(text);
+                tracing::warn!(keyspace = self.keyspace(), "a Redis client was refused: {text}");
+            }
         }
-        Ok(())
-    }
-
-    /// The error for a transaction that is too large. It is logged too, because caches such as Keyv hide all errors from their callers.
-    fn refuse_size(&self, problem: &str) -> Reply {
-        let now = Instant::now();
-        let mut warned = self.server.warned_of_size.lock();
-        if warned.is_none_or(|at| at + WARN_EVERY <= now) {
-            *warned = Some(now);
-            tracing::warn!(
-                keyspace = self.keyspace(),
-                "a Redis client was refused: {problem}. {SIZE_ADVICE}"
-            );
-        }
-        Reply::error(format!("ERR {problem}. Nothing was changed. {SIZE_ADVICE}"))
+        checked
     }
 
     /// The time for a program on values that were read. One may have expired since then. The program must not see that, so its

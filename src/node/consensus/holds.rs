@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use tokio::time::sleep;
 
 use super::Consensus;
@@ -178,14 +178,11 @@ impl Consensus {
                 result?
             }
             Call::Release(keys, release) => {
-                let mut released: Result<(), Failure> = Ok(());
                 // The greatest keys come first, so that a transaction which waits for a small one then finds the others free.
-                for some in keys.rchunks(TRANSACTION_WIDTH) {
-                    let results =
-                        join_all(some.iter().map(|key| self.release(key, *release, deadline))).await;
-                    released = released.and(results.into_iter().collect());
-                }
-                released?;
+                let releases = (0..keys.len()).rev().map(|at| self.release(&keys[at], *release, deadline));
+                let results: Vec<_> =
+                    stream::iter(releases).buffer_unordered(TRANSACTION_WIDTH).collect().await;
+                results.into_iter().collect::<Result<(), Failure>>()?;
                 Some(CallResult::Released)
             }
         };

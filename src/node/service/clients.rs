@@ -10,7 +10,9 @@ use super::standing::OwnStanding;
 use super::workers::OwnWorkers;
 use crate::api::batch::{BatchRequest, ItemOutcome};
 use crate::api::guard::{Entry, Guard, Permitted};
-use crate::api::transaction::{HeldKeys, HeldValues, TransactDone, TransactGetRequest, TransactRequest};
+use crate::api::transaction::{
+    HeldKeys, HeldValues, Holding, TransactDone, TransactGetRequest, TransactRequest,
+};
 use crate::api::valid::Valid;
 use crate::api::{
     GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
@@ -238,11 +240,12 @@ impl RedisHandler for NodeService {
         &'a self,
         caller: &'a Caller,
         request: Valid<TransactGetRequest>,
+        holding: Holding,
     ) -> BoxFuture<'a, Result<HeldValues, Failure>> {
         Box::pin(self.serve_keys(
             caller,
             request,
-            |request| self.coordinator.hold_keys(request),
+            move |request| self.coordinator.hold_keys(request, holding),
             |found| &found.0,
         ))
     }

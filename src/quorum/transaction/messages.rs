@@ -22,7 +22,7 @@ pub struct Plan {
     pub process: Nonce,
     /// If false, rule 9 does not apply, and the token may name a different request after ten minutes by the wall clock.
     pub is_id_final: bool,
-    /// Whether a keyspace has a feed, or the transaction is large (rule 5).
+    /// Whether a keyspace has a feed (rule 5).
     pub awaits_releases: bool,
     /// Whether the first holds only read their keys (rule 14).
     pub is_amended: bool,

@@ -14,7 +14,7 @@
 //! 4. **A decision is recorded only if the token has none, and the attempt has no ban.** A repeat tells the recorded one. So the ledger is
 //!    asked before the refusal of a named transaction is told, which its own first attempt may have caused.
 //! 5. **Success is told before the releases, unless a keyspace has a feed.** Reads follow rule 7, and indexes also list the value in a hold.
-//!    But a feed's marks would miss an acknowledged write. A large transaction waits too, or its client could send faster than keys are released.
+//!    But a feed's marks would miss an acknowledged write.
 //! 6. **A commit is purged only after reads have shown each key without its hold.** Otherwise the remaining holds are dropped.
 //!    The purge also waits ten minutes by a monotonic clock. Otherwise a wrong clock lets a repeat apply twice.
 //! 7. **A read that meets a hold reads the record, releases the key if the attempt is decided, and reads the key again.** The value beside
@@ -50,7 +50,8 @@
 //! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
 //! - No message has an age limit that holds without a clock, so nothing but its ban stops a commit that got no answer. A broken link
 //!   leaves at most one such ban for each commit that was under way.
-//! - A large transaction can run out of time if other transactions keep holding keys all over its list, because it must then await each key.
+//! - A writer that waits for a key aborts a large transaction after the same time as any other. So beside such writers, it starves if
+//!   its holds take longer than that: on an overloaded cluster, or if other transactions use so many of its keys that it must await each.
 //! - Rule 8 does not notice a key that is created, deleted and purged between the two reads. A purge takes hours by default, and a request a minute at most.
 
 pub mod bans;

@@ -82,7 +82,11 @@ fn a_block_that_is_too_large_changes_nothing_and_both_its_error_and_the_log_say_
     assert_eq!(client.ask("DBSIZE"), ":0");
     eventually(WITHIN, || {
         let log = cluster.nodes[0].log_text();
-        if log.contains("a Redis client was refused: the transaction has 1001") { Ok(()) } else { Err(log) }
+        if log.contains("a Redis client was refused: ERR the transaction has 1001") {
+            Ok(())
+        } else {
+            Err(log)
+        }
     });
 }
 

@@ -1,7 +1,9 @@
 //! Large transactions, which only Redis clients can send. Each block sets a range of keys to one number.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use quoral::replica::hold_list::HoldList;
@@ -12,7 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use turmoil::net::TcpStream;
 
 use super::script::{Moment, RUNNER, SURVIVORS, WITNESS};
-use super::stored::leftover;
+use super::stored::{entries, leftover};
 use crate::cas::stage::{Stage, setup};
 use crate::cluster::{Cluster, Setup};
 use crate::history::Space;
@@ -64,14 +66,14 @@ fn numbers(stage: &mut Stage, keys: Range<usize>) -> Vec<usize> {
 }
 
 /// Runs until the witness has all holds, or until it has lost the first of them.
-fn run_until(stage: &mut Stage, moment: Moment) {
+fn run_until(stage: &mut Stage, keys: usize, moment: Moment) {
     let until_ms = stage.cluster.now_ms() + millis(LARGE_TRANSACTION_TIMEOUT);
     let mut most = 0;
     loop {
         stage.cluster.step();
         let holds = HoldList::stored(&*stage.cluster.hosts[WITNESS].storage).unwrap().len();
         most = holds.max(most);
-        if most == LARGE_TRANSACTION_KEYS && (moment == Moment::Held || holds < most) {
+        if most == keys && (moment == Moment::Held || holds < most) {
             return;
         }
         assert!(stage.cluster.now_ms() < until_ms, "{moment:?} has not come, and {holds} keys are held");
@@ -86,7 +88,7 @@ fn a_thousand_keys_are_whole_and_free_soon_after_their_runner_has_crashed() {
             stage.spawn([
                 async move { assert_eq!(set(RUNNER, 0..LARGE_TRANSACTION_KEYS, number).await, None) },
             ]);
-            run_until(stage, moment);
+            run_until(stage, LARGE_TRANSACTION_KEYS, moment);
             stage.cluster.crash(RUNNER, Cluster::LOSES_ALL, false);
             let crashed_ms = stage.cluster.now_ms();
             stage.wait_out(|stage| leftover(stage, &SURVIVORS, KEYSPACE)).unwrap();
@@ -97,6 +99,42 @@ fn a_thousand_keys_are_whole_and_free_soon_after_their_runner_has_crashed() {
             stage.cluster.bounce(RUNNER);
             stage.wait_out(Stage::unconnected).unwrap();
         }
+    });
+}
+
+#[test]
+fn a_commit_is_told_although_its_releases_fail() {
+    apart!();
+    play(ReleaseLevel::NEWEST, |stage| {
+        stage.spawn([set_surely(RUNNER, 0..300, 1)]);
+        run_until(stage, 300, Moment::Releasing);
+        for node in SURVIVORS {
+            stage.cluster.crash(node, Cluster::LOSES_ALL, false);
+        }
+        stage.join();
+    });
+}
+
+#[test]
+fn a_large_block_commits_at_its_first_try_beside_a_client_that_counts_on_its_key() {
+    apart!();
+    play(ReleaseLevel::NEWEST, |stage| {
+        let is_done = Rc::new(Cell::new(false));
+        let should_stop = is_done.clone();
+        stage.spawn([async move {
+            while !should_stop.get() {
+                let replies = send(WITNESS, "INCR k0200".into()).await;
+                assert!(replies[0].starts_with(':'), "{replies:?}");
+            }
+        }]);
+        stage.operator.run(&mut stage.cluster, set_surely(RUNNER, 0..300, 1_000));
+        is_done.set(true);
+        stage.join();
+        let service = stage.service(RUNNER);
+        assert_eq!(service.coordinator.metrics.transactions.refused.get(), 0);
+        assert_eq!(entries(stage, RUNNER).len(), 1, "its read has needed no transaction of its own");
+        assert_eq!(numbers(stage, 0..200), [1_000]);
+        assert!(numbers(stage, 200..201)[0] >= 1_000);
     });
 }
 

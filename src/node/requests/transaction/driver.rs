@@ -165,13 +165,13 @@ pub async fn run(
     };
     let token = Token(request_id.unwrap_or_else(|| consensus.random_id()).0.to_be_bytes());
     check_disks(consensus, &parts, token, deadline).await?;
-    let has_feed = parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id));
+    let is_large = parts.len() > TRANSACTION_KEYS;
     let plan = Plan {
         token,
         began,
         process: consensus.links.process(),
         is_id_final,
-        awaits_releases: has_feed || parts.len() > TRANSACTION_KEYS,
+        awaits_releases: parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id)),
         is_amended: amending.is_some(),
         entry,
     };
@@ -193,11 +193,18 @@ pub async fn run(
         Box::new(OpeningRunner::new(plan))
     };
     let (reply, answer) = oneshot::channel();
-    spawn_boxed(Trace::current().follow(Box::pin(driver.drive(machine, reply))));
-    match timeout(Duration::from_micros(deadline.micros_since(clock.mono())), answer).await {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) | Err(_) => Err(Failure::early(Cause::TooFewAcks).in_doubt()),
+    let (running, ended) = oneshot::channel();
+    spawn_boxed(Trace::current().follow(Box::pin(driver.drive(machine, reply, running))));
+    let time_left = || Duration::from_micros(deadline.micros_since(clock.mono()));
+    let Ok(Ok(result)) = timeout(time_left(), answer).await else {
+        return Err(Failure::early(Cause::TooFewAcks).in_doubt());
+    };
+    // Otherwise the client could send faster than keys are released, and its next request would meet all these holds.
+    // The answer is true whatever becomes of the releases.
+    if is_large {
+        let _ = timeout(time_left(), ended).await;
     }
+    result
 }
 
 impl Driver {
@@ -205,7 +212,13 @@ impl Driver {
         self.consensus.acceptor.clock.mono()
     }
 
-    async fn drive(mut self, mut machine: AnyRunner, reply: oneshot::Sender<Result<Decided, Failure>>) {
+    /// `_running` is dropped after the last release.
+    async fn drive(
+        mut self,
+        mut machine: AnyRunner,
+        reply: oneshot::Sender<Result<Decided, Failure>>,
+        _running: oneshot::Sender<()>,
+    ) {
         let mut reply = Some(reply);
         let mut effects = Vec::new();
         let mut next = Some(Event::Start);

@@ -13,8 +13,8 @@ use super::cas::{effect_of, needs_cas};
 use super::{Coordinator, items};
 use crate::api::guard::{Permit, Permitted};
 use crate::api::transaction::{
-    Action, ActionResult, HeldKeys, HeldValues, NamedKey, TransactDone, TransactGetRequest, TransactRequest,
-    in_entry,
+    Action, ActionResult, HeldKeys, HeldValues, Holding, NamedKey, TransactDone, TransactGetRequest,
+    TransactRequest, in_entry,
 };
 use crate::node::consensus::holds::caused_by;
 use crate::quorum::transaction::is_snapshot;
@@ -22,7 +22,7 @@ use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::telemetry::transactions::TransactionMetrics;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
-use crate::types::limits::BATCH_ANSWER_BYTES;
+use crate::types::limits::{BATCH_ANSWER_BYTES, TRANSACTION_KEYS};
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
 use crate::version::cas::command::Mutation;
@@ -31,14 +31,20 @@ use crate::version::cas::version::Register;
 
 /// How often a transaction that only reads goes over its keys before it takes holds.
 const READ_PASSES: usize = 4;
+/// The passes of a large one take so long that a further one would probably be disturbed too.
+const LARGE_READ_PASSES: usize = 2;
 /// How many keys it reads at a time. The size of the answer is checked in between.
 const READ_WIDTH: usize = 16;
-/// A large one reads more at a time, so that a pass takes no more round trips than this.
-const READ_ROUNDS: usize = 16;
+/// A large one saves round trips by reading so many at a time, while the values so far have at most [`SMALL_ANSWER_BYTES`].
+const LARGE_READ_WIDTH: usize = 64;
+const SMALL_ANSWER_BYTES: usize = 1 << 20;
+
+fn bytes_of(registers: &[Register]) -> usize {
+    registers.iter().map(|register| register.payload.bytes()).sum()
+}
 
 fn check_answer(registers: &[Register]) -> Result<(), Invalid> {
-    let bytes = registers.iter().map(|register| register.payload.bytes()).sum();
-    Invalid::check_max("answer", bytes, BATCH_ANSWER_BYTES, "bytes")
+    Invalid::check_max("answer", bytes_of(registers), BATCH_ANSWER_BYTES, "bytes")
 }
 
 fn result_of(position: usize, judged: Judged, is_applied: bool) -> Result<ActionResult, Failure> {
@@ -131,11 +137,17 @@ impl Coordinator {
     pub async fn hold_keys(
         self: &Arc<Self>,
         request: Permitted<TransactGetRequest>,
+        holding: Holding,
     ) -> Result<HeldValues, Failure> {
         if !self.consensus.maps.current().level.brings().bans {
             return Ok((self.transact_get(request).await?, None));
         }
         let (parts, deadline) = self.parts_of_get(request)?;
+        if holding == Holding::IfDisturbed
+            && let Some(snapshot) = self.read_without_holds(&parts, deadline).await?
+        {
+            return Ok((snapshot, None));
+        }
         let targets = Vec::from_iter(parts.iter().map(|part| part.action.target.clone()));
         let (found, registers) = oneshot::channel();
         let (amend, actions) = oneshot::channel();
@@ -175,10 +187,13 @@ impl Coordinator {
         deadline: Mono,
     ) -> Result<Option<Vec<Register>>, Failure> {
         let mut earlier: Option<Vec<Register>> = None;
-        let width = READ_WIDTH.max(parts.len().div_ceil(READ_ROUNDS));
-        for _ in 0..READ_PASSES {
+        let is_large = parts.len() > TRANSACTION_KEYS;
+        let passes = if is_large { LARGE_READ_PASSES } else { READ_PASSES };
+        for _ in 0..passes {
             let mut registers = Vec::with_capacity(parts.len());
-            for some in parts.chunks(width) {
+            let mut width = READ_WIDTH;
+            while registers.len() < parts.len() {
+                let some = &parts[registers.len()..parts.len().min(registers.len() + width)];
                 registers.extend(
                     try_join_all(
                         some.iter()
@@ -187,6 +202,8 @@ impl Coordinator {
                     .await?,
                 );
                 check_answer(&registers)?;
+                let is_small = bytes_of(&registers) <= SMALL_ANSWER_BYTES;
+                width = if is_large && is_small { LARGE_READ_WIDTH } else { READ_WIDTH };
             }
             if earlier.is_some_and(|earlier| is_snapshot(&earlier, &registers)) {
                 return Ok(Some(registers));
