@@ -123,22 +123,44 @@ const TRANSFERS: [fn(&mut Resp) -> String; 3] = [
     |client| exec(client, "DECR a; INCR b"),
     |client| client.ask("EVAL \"return {redis.call('incr', KEYS[1]), redis.call('decr', KEYS[2])}\" 2 b a"),
     |client| {
-        client.expect("WATCH a b", "+OK");
-        let old = balances(&client.ask("MGET a b"));
+        let read = client.ask("UNWATCH; WATCH a b; MGET a b");
+        if let Some(refusal) = read.split("; ").find(|reply| is_refusal(reply)) {
+            return refusal.to_owned();
+        }
+        let old = balances(read.strip_prefix("+OK; +OK; ").unwrap_or_else(|| panic!("{read}")));
         exec(client, &format!("SET a {}; SET b {}", old[0] - 1, old[1] + 1))
     },
 ];
 
-fn transfer_and_check(mut client: Resp) {
+/// Whether the reply says that nothing was applied. On an overloaded machine any request can miss its deadline.
+fn is_refusal(reply: &str) -> bool {
+    reply == "*-1" || reply.starts_with("-TRYAGAIN") || reply.starts_with("-NOREPLICAS")
+}
+
+/// Reads both balances at one instant, checks their sum, and returns that of `b`.
+fn moved(client: &mut Resp) -> i64 {
+    let seen = eventually(WITHIN, || {
+        let reply = exec(client, "GET a; GET b");
+        if is_refusal(&reply) { Err(reply) } else { Ok(balances(&reply)) }
+    });
+    assert_eq!(seen[0] + seen[1], 100, "{seen:?}");
+    seen[1]
+}
+
+/// Repeats each transfer until it is acknowledged. Returns how many tries had an unknown outcome.
+fn transfer_and_check(mut client: Resp) -> i64 {
+    let mut unknown = 0;
     for transfer in TRANSFERS {
-        let mut reply = transfer(&mut client);
-        while reply == "*-1" || reply.starts_with("-TRYAGAIN") {
-            reply = transfer(&mut client);
-        }
+        let reply = eventually(WITHIN, || {
+            let reply = transfer(&mut client);
+            let is_unknown = reply.starts_with("-UNKNOWN");
+            unknown += i64::from(is_unknown);
+            if is_unknown || is_refusal(&reply) { Err(reply) } else { Ok(reply) }
+        });
         assert!(reply.starts_with("*2"), "{reply}");
-        let seen = exec(&mut client, "GET a; GET b");
-        assert!(seen.starts_with("-TRYAGAIN") || balances(&seen).iter().sum::<i64>() == 100, "{seen}");
+        moved(&mut client);
     }
+    unknown
 }
 
 #[test]
@@ -146,12 +168,16 @@ fn concurrent_transfers_through_all_nodes_apply_once_and_keep_the_sum() {
     let cluster = start(3, "");
     let mut client = Resp::to(&cluster.nodes[0]);
     client.expect("MSETNX a 100 b 0", ":1");
-    std::thread::scope(|threads| {
-        for client in cluster.nodes.iter().cycle().take(6).map(Resp::to) {
-            threads.spawn(move || transfer_and_check(client));
-        }
+    let unknown: i64 = std::thread::scope(|threads| {
+        let clients = cluster.nodes.iter().cycle().take(6).map(Resp::to);
+        let running = Vec::from_iter(clients.map(|client| threads.spawn(move || transfer_and_check(client))));
+        running.into_iter().map(|thread| thread.join().unwrap()).sum()
     });
-    assert_eq!(client.ask("MGET a b"), "*2 82 18");
+    let moved = moved(&mut client);
+    assert!(
+        (18..=18 + unknown).contains(&moved),
+        "{moved} were moved, and {unknown} tries had an unknown outcome"
+    );
 }
 
 #[test]
