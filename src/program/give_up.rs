@@ -339,7 +339,7 @@ fn show(
     }
     if is_done && !lost.is_empty() {
         note(format!(
-            "give-up: {} records were abandoned; `quoral inspect quarantine` shows what is kept of them",
+            "give-up: {} records were abandoned; `quoral inspect quarantine --data-dir DIR` shows what is kept of them",
             lost.len()
         ));
     }
