@@ -19,7 +19,7 @@ use crate::telemetry::process::Port;
 /// A connection that is silent for longer goes to its server, which has its own rules for idle connections.
 const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 /// The longest first line that is recognized. Longer reads bypass the buffer of this size.
-const LINE_BYTES: usize = 256;
+pub const FIRST_LINE_BYTES: usize = 256;
 /// For this long a refused client may go on sending. Closing with unread bytes would reset the connection, and lose the error.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -94,7 +94,7 @@ pub async fn check(port: Port, connection: Connection) -> Option<Connection> {
     if connection.caller.transport == Transport::Tls && matches!(port, Port::Client | Port::Peer) {
         return Some(connection);
     }
-    let mut stream = BufReader::with_capacity(LINE_BYTES, connection.stream);
+    let mut stream = BufReader::with_capacity(FIRST_LINE_BYTES, connection.stream);
     let visitor = match timeout(FIRST_BYTES_WITHIN, stream.fill_buf()).await {
         Ok(first_bytes) => Visitor::of(first_bytes.ok()?),
         Err(_) => None,

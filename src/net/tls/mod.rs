@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -45,6 +45,7 @@ pub use self::files::Settings;
 use self::key::Step;
 use self::socket::Socket;
 use super::transport::Connection;
+use crate::net::wrong_port::FIRST_LINE_BYTES;
 use crate::security::login::{Caller, Credential, Identity, Mode, Transport};
 use crate::security::posture::Posture;
 use crate::telemetry::audit::{Audit, Event};
@@ -61,9 +62,8 @@ pub const TEND_EVERY: Duration = Duration::from_millis(250);
 const REDIAL_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// The first byte of a TLS handshake. Neither HTTP/1.1 nor HTTP/2 begins with it.
 const HANDSHAKE: u8 = 0x16;
-/// What a node without a key is told. It appears in that node's log.
-const PEER_NEEDS_KEY: &str =
-    "the other node requires TLS: give this node the cluster key (security.key_file)";
+/// What a node without a key is told. It appears in that node's log, or in the error of a client at the wrong port.
+const PEER_NEEDS_KEY: &str = "the other node requires TLS: give this node the cluster key (security.key_file). Clients need the port of listen.client";
 
 /// A connection whose other end has shown a cluster key.
 struct Tracked {
@@ -250,9 +250,11 @@ impl Tls {
     }
 
     async fn handshake(&self, port: Port, connection: Connection) -> io::Result<Connection> {
-        let Connection { mut stream, caller: Caller { address, .. }, permit } = connection;
-        let first = stream.read_u8().await?;
-        let (mut socket, close) = Socket::new(stream, Some(first));
+        let Connection { stream, caller: Caller { address, .. }, permit } = connection;
+        // The check for a wrong port needs the whole first line of plain text in one read.
+        let mut stream = BufReader::with_capacity(FIRST_LINE_BYTES, stream);
+        let first = *stream.fill_buf().await?.first().ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (mut socket, close) = Socket::new(Box::new(stream));
         if first != HANDSHAKE {
             let transport = match (self.settings.mode, port) {
                 (Mode::Required, Port::Peer) => {
@@ -289,7 +291,7 @@ impl Tls {
     /// Makes the handshake of a connection to another node.
     async fn connect(&self, to: &str, connection: Connection) -> io::Result<Connection> {
         let address = connection.caller.address;
-        let (socket, close) = Socket::new(connection.stream, None);
+        let (socket, close) = Socket::new(connection.stream);
         let material = self.material();
         let stream =
             TlsConnector::from(material.dialer.clone()).connect(certificates::peer_name(), socket).await?;

@@ -1,4 +1,4 @@
-//! The stream under a TLS connection. It gives back the byte that was read to recognize TLS, and can be closed from outside.
+//! The stream under a TLS connection. It can be closed from outside.
 
 use std::future::Future as _;
 use std::io;
@@ -12,7 +12,6 @@ use crate::net::transport::Stream;
 
 pub(super) struct Socket {
     stream: Box<dyn Stream>,
-    first: Option<u8>,
     /// `None` after it has answered.
     order: Option<oneshot::Receiver<()>>,
     is_closed: bool,
@@ -20,9 +19,9 @@ pub(super) struct Socket {
 
 impl Socket {
     /// A message to the sender makes all further reads fail. Dropping the sender changes nothing.
-    pub(super) fn new(stream: Box<dyn Stream>, first: Option<u8>) -> (Socket, oneshot::Sender<()>) {
+    pub(super) fn new(stream: Box<dyn Stream>) -> (Socket, oneshot::Sender<()>) {
         let (close, order) = oneshot::channel();
-        (Socket { stream, first, order: Some(order), is_closed: false }, close)
+        (Socket { stream, order: Some(order), is_closed: false }, close)
     }
 }
 
@@ -42,11 +41,7 @@ impl AsyncRead for Socket {
                 "its cluster key is being replaced",
             )));
         }
-        match self.first.take_if(|_| buf.remaining() > 0) {
-            Some(first) => buf.put_slice(&[first]),
-            None => return Pin::new(&mut self.stream).poll_read(cx, buf),
-        }
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Logins, rights and the audit log on the Redis port. `tests/redis/programs` has a client with TLS.
 
 use super::Secured;
+use crate::cluster::{cli, said};
 use crate::redis::{Resp, section};
 
 #[test]
@@ -55,4 +56,16 @@ fn redis_clients_have_the_rights_of_their_tokens() {
     plain.expect(&format!("AUTH {token}; GET b; INFO"), "-NOAUTH this node requires TLS; -NOAUTH; -NOAUTH");
     plain.send(b"*2\r\n$4\r\nAUTH\r\n$5000\r\n");
     assert_eq!(plain.reply(), "-NOAUTH Authentication required.");
+}
+
+#[test]
+fn a_node_with_a_key_names_a_wrong_port_too() {
+    let secured = Secured::made(1);
+    let redis = section(secured.node());
+    let secured = secured.start_with(&redis);
+    let mut browser = Resp::to(secured.node());
+    browser.send(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    assert_eq!(browser.reply(), "HTTP/1.1 400 Bad Request");
+    let text = said(&cli(&[secured.node().http], &["get", "k", "--timeout", "1h"]).0);
+    assert!(text.contains("`listen.client`"), "{text}");
 }
