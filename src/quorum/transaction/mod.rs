@@ -23,7 +23,7 @@
 //!    ([`is_snapshot`]). If writers keep disturbing it, it takes holds like any other, so that it does not starve.
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
-//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. A large transaction does both in [`rounds`].
+//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. With many keys it does both in [`rounds`].
 //! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
 //!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
 //! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.

@@ -1,8 +1,8 @@
 //! Decides which keys a runner asks together, when it takes them in order (rule 10 of `mod.rs`). Only progress depends on that.
 //!
 //! A key that is asked alone is awaited, but costs a whole write in time. Keys that are asked together can't be awaited, so a busy one
-//! among them usually ends the attempt. A small transaction asks each key alone. A large one would then need longer than other writers
-//! let it hold keys. So it does that only at its beginning, and from each key on that it has found busy.
+//! among them usually ends the attempt. A hundred writes in a row can outlast the timeout, and the patience of other writers. So a runner
+//! asks alone only its first keys, and some from each key on that it has found busy.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub struct Rounds {
 
 impl Rounds {
     pub fn new(keys: usize) -> Rounds {
-        let mut rounds = Rounds { is_alone: vec![keys <= TRANSACTION_WIDTH; keys], span: 1 };
+        let mut rounds = Rounds { is_alone: vec![false; keys], span: 1 };
         rounds.note_busy(0);
         rounds
     }
