@@ -169,6 +169,7 @@ def test_the_rest_of_a_where_is_a_condition(table, verb):
         ("SELECT * FROM $ WHERE pk IN [1, 2] ORDER BY sk", "hash key in ORDER BY"),
         ("SELECT count(*) FROM $", "function count"),
         ("SELECT a.n, b.n FROM $", "Duplicate identifiers"),
+        ("SELECT sk.a FROM $ WHERE pk = 1 AND sk = 1", "must be scalars"),
         ("SELECT * FROM $.absent", "specified index"),
         ("SELECT n FROM $.keys", "does not project [n]"),
         ("SELECT * FROM $.keys WHERE g = 'odd' AND n = 1", "filter attributes: [n]"),
@@ -283,3 +284,17 @@ def test_a_transaction_is_cancelled_as_a_whole_and_applies_once_for_its_token(cl
     with refused("IdempotentParameterMismatchException"):
         clients[0].execute_transaction(TransactStatements=statements[:1], ClientRequestToken=table.name)
     assert (table.get(pk="stock")["n"], table.get(pk="order")["n"]) == (3, 2)
+
+
+def test_a_select_fixes_the_attributes_of_a_longer_index_key_in_their_order(clients):
+    wide = index("wide")
+    wide["KeySchema"] = [{"AttributeName": name, "KeyType": "HASH" if name in "ab" else "RANGE"} for name in "abcd"]
+    table = Table(clients).create({"pk": "N", **dict.fromkeys("abcd", "N")}, GlobalSecondaryIndexes=[wide])
+    keys = enumerate(itertools.product(range(2), repeat=4))
+    table.write_batches([{"pk": number, "n": number, **dict(zip("abcd", key))} for number, key in keys])
+    select = "SELECT n FROM $.wide WHERE a = 1 AND"
+    assert numbers(table, f"{select} b IN [0, 1] AND d > 0 ORDER BY b, c DESC, d DESC", Limit=1) == [11, 9, 15, 13]
+    assert numbers(table, f"{select} b = 0 AND c IN [0, 1] AND d < 1 ORDER BY c DESC", Limit=1) == [10, 8]
+    assert sorted(numbers(table, f"{select} c = 1 AND d = 1")) == [11, 15]
+    with refused(INVALID, "one direction"):
+        table.execute(f"{select} b = 0 ORDER BY c, d DESC")

@@ -70,6 +70,7 @@ impl Member {
                     let text = "Select statements within BatchExecuteStatement must specify the primary key in the where clause.";
                     return Err(ErrorType::Validation.with(text));
                 };
+                options.check(&table.schema)?;
                 Ok(Job::Get { request: get::request(&table, &key)?, table, options })
             }
         }

@@ -9,10 +9,10 @@ use futures_util::StreamExt as _;
 use super::plan::{Plan, check_order, single_key};
 use super::statement::Select;
 use crate::dynamodb::condition::Condition;
-use crate::dynamodb::error::{BadInput, echo};
+use crate::dynamodb::error::BadInput;
 use crate::dynamodb::keys::{KeySchema, check_exactly};
 use crate::dynamodb::limits::PAGE_BYTES;
-use crate::dynamodb::table::{Table, TableIndex};
+use crate::dynamodb::table::Table;
 use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
 use crate::frontend::dynamodb::call::{Call, KnownTable};
@@ -58,14 +58,6 @@ pub fn key_in(token: &str, text: &str) -> Result<Item, BadInput> {
     }
 }
 
-/// Those of the `used` attributes that an index lacks, as an error lists them.
-fn unprojected<'a>(used: impl Iterator<Item = &'a str>, table: &Table, index: &TableIndex) -> Option<String> {
-    let others = index.projected.as_ref()?;
-    let projected = || table.key.names().chain(index.key.names()).chain(others.iter().map(String::as_str));
-    let lacking = Vec::from_iter(used.filter(|name| projected().all(|known| known != *name)));
-    if lacking.is_empty() { None } else { Some(format!("[{}]", echo(&lacking.join(", ")))) }
-}
-
 impl Select {
     /// The key and the options of a get. `None` unless the statement names one item of the table.
     pub(super) fn into_get(
@@ -90,44 +82,15 @@ impl Select {
         GetOptions { shape: self.columns.map(Shape::Columns).map(Arc::new), filter, is_consistent, capacity }
     }
 
-    fn check_index(
-        &self,
-        table: &Table,
-        index: &TableIndex,
-        plan: &Plan,
-        paging: &Paging,
-    ) -> Result<(), BadInput> {
-        let name = &index.name;
-        if !index.is_local {
-            if paging.is_consistent {
-                return Err(BadInput::new(
-                    "Strongly consistent read is not supported on Global Secondary Indexes",
-                ));
-            }
-            let columns = self.columns.iter().flatten().map(|(_, path)| path.attribute.as_str());
-            if let Some(names) = unprojected(columns, table, index) {
-                return Err(BadInput::parameter(format!(
-                    "Global secondary index {name} does not project {names}"
-                )));
-            }
-        }
-        if let (Plan::Queries { .. }, Some(clause)) = (plan, &self.clause)
-            && let Some(names) = unprojected(clause.attributes(), table, index)
-        {
-            return Err(BadInput::parameter(format!(
-                "Secondary index {name} does not project one or more filter attributes: {names}"
-            )));
-        }
-        Ok(())
-    }
-
     fn plan(&self, table: &Table, paging: &Paging) -> Result<Plan, BadInput> {
         let missing = || BadInput::new("The table does not have the specified index");
         let index = self.index.as_ref().map(|name| table.index(name).ok_or_else(missing)).transpose()?;
         let key = table.search_key(index);
         let plan = Plan::of(self.clause.as_ref(), &self.order, &key, index.is_some())?;
-        if let Some(index) = index {
-            self.check_index(table, index, &plan, paging)?;
+        if paging.is_consistent && index.is_some_and(|index| !index.is_local) {
+            return Err(BadInput::new(
+                "Strongly consistent read is not supported on Global Secondary Indexes",
+            ));
         }
         if let Some(start) = &paging.start {
             check_exactly(table.key.attributes().chain(key.attributes()), start)
@@ -164,6 +127,7 @@ impl Select {
             is_consistent,
             capacity,
         };
+        search.check_paths(&table.schema)?;
         let page = search.collect(further, call, &table).await?;
         let answer =
             page.cursor().map_or_else(Answer::default, |key| Answer::of("NextToken", token(&text, key)));
@@ -183,6 +147,7 @@ impl Select {
             None => &keys[..],
         };
         let options = self.get_options(keys, paging.is_consistent, paging.capacity);
+        options.check(&table.schema)?;
         let mut gets = Vec::with_capacity(keys.len());
         for key in keys.iter().take(paging.limit.try_into().unwrap_or(usize::MAX)) {
             gets.push(options.get(call, table, get::request(table, key)?));

@@ -193,10 +193,33 @@ impl Search {
         self.filter.iter().flat_map(Condition::paths)
     }
 
+    /// Refuses paths that lead into a key, or to an attribute that the index can't deliver.
+    pub fn check_paths(&self, table: &Table) -> Result<(), BadInput> {
+        check_key_paths(table, self.selected().chain(self.filtered()))?;
+        let Some(index) = self.index_in(table)? else { return Ok(()) };
+        let name = &index.name;
+        if !index.is_local
+            && let Some(names) = unprojected(table, index, self.selected())
+        {
+            return Err(BadInput::parameter(format!(
+                "Global secondary index {name} does not project [{names}]"
+            )));
+        }
+        // The filter of a scan may name any attribute.
+        if matches!(self.extent, Extent::Query { .. })
+            && let Some(names) = unprojected(table, index, self.filtered())
+        {
+            return Err(BadInput::parameter(format!(
+                "Secondary index {name} does not project one or more filter attributes: [{names}]"
+            )));
+        }
+        Ok(())
+    }
+
     /// Refuses what Amazon refuses, although some of it would work here. So a program that passes its tests here also runs there.
     pub(super) fn check(&self, table: &Table) -> Result<(), BadInput> {
         let index = self.index_in(table)?;
-        check_key_paths(table, self.selected().chain(self.filtered()))?;
+        self.check_paths(table)?;
         if let Some(global) = index.filter(|index| !index.is_local) {
             if self.is_consistent {
                 return Err(BadInput::new("Consistent reads are not supported on global secondary indexes"));
@@ -207,21 +230,6 @@ impl Search {
                     global.name
                 )));
             }
-            if let Some(names) = unprojected(table, global, self.selected()) {
-                return Err(BadInput::parameter(format!(
-                    "Global secondary index {} does not project [{names}]",
-                    global.name
-                )));
-            }
-        }
-        // The filter of a scan may name any attribute.
-        if let (Extent::Query { .. }, Some(index)) = (&self.extent, index)
-            && let Some(names) = unprojected(table, index, self.filtered())
-        {
-            return Err(BadInput::parameter(format!(
-                "Secondary index {} does not project one or more filter attributes: [{names}]",
-                index.name
-            )));
         }
         let key = table.search_key(index);
         if let (Extent::Query { .. }, Some(filter)) = (&self.extent, &self.filter)
