@@ -75,13 +75,13 @@ def test_an_index_returns_what_it_projects_and_is_charged(filled):
 
 
 def test_a_token_fits_only_its_own_statement(filled):
-    text = "SELECT * FROM $ WHERE pk = ?"
+    text = "SELECT * FROM $ WHERE sk > ?"
     token = filled.execute(text, 1, Limit=1)["NextToken"]
     for other, parameter in ((text, 2), (f"{text} AND sk > 0", 1), ("DELETE FROM $ WHERE pk = ? AND sk = 0", 1)):
         with refused(INVALID, "NextToken does not match"):
             filled.execute(other, parameter, NextToken=token)
     with refused(INVALID, "Invalid NextToken"):
-        filled.execute(text, 1, NextToken=token[:20])
+        filled.execute(text, 1, NextToken=token[:16])
 
 
 def test_gets_of_large_items_end_a_page_at_a_megabyte(table):
@@ -247,6 +247,18 @@ def test_a_batch_and_a_transaction_read_single_items(clients, filled):
     assert clients[1].execute_transaction(TransactStatements=gets)["Responses"] == [{"Item": typed(n=21)}, {}, {}]
     with refused(INVALID, "TransactStatements[3]"):
         clients[2].execute_transaction(TransactStatements=[*gets, query])
+
+
+def test_a_batch_has_limits_on_its_answer_and_on_its_operands(clients, table):
+    # JSON writes this character as six.
+    for key in "abcdefgh":
+        table.put(pk=key, text="\1" * 400_000)
+    gets = [statement(table, "SELECT * FROM $ WHERE pk = ?", key) for key in "abcdefgh"]
+    assert codes(clients[0].batch_execute_statement(Statements=gets)) == [None] * 6 + ["ThrottlingError"] * 2
+    members = {str(number) for number in range(80_000)}
+    updates = [statement(table, "UPDATE $ SET text = ? WHERE pk = ?", members, key) for key in "abcdefghij"]
+    with refused(INVALID, "send fewer statements"):
+        clients[0].batch_execute_statement(Statements=updates)
 
 
 def test_a_bad_list_of_statements_changes_nothing(clients, table):

@@ -52,7 +52,7 @@ pub fn run(data: &[u8]) {
     let Ok(text) = str::from_utf8(data) else { return };
     let body = body(text);
     let source = Field::body(body.as_bytes()).and_then(|body| body.object(Source::read));
-    let Ok(statement) = source.and_then(|mut source| source.parse()) else { return };
+    let Ok(statement) = source.and_then(Source::parse) else { return };
     let item = Item::from_json(ITEM).expect("an item");
     match statement.verb {
         Verb::Select(select) => check_select(&select, &item),

@@ -11,7 +11,7 @@ use super::write::Prepared;
 use crate::api::GetRequest;
 use crate::api::valid::Valid;
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::limits::BATCH_WRITES;
+use crate::dynamodb::limits::{BATCH_WRITES, MESSAGE_BYTES};
 use crate::frontend::admission::Reads;
 use crate::frontend::dynamodb::answer::{Answer, Array, CapacityDetail};
 use crate::frontend::dynamodb::call::{Call, KnownTable};
@@ -21,6 +21,7 @@ use crate::frontend::dynamodb::items::batch::Tally;
 use crate::frontend::dynamodb::items::get::{self, GetOptions};
 use crate::frontend::dynamodb::items::write::ON_FAILURE;
 use crate::types::key::Key;
+use crate::types::limits::BATCH_BYTES;
 
 pub struct BatchExecute {
     members: Vec<Result<Member, BadInput>>,
@@ -45,16 +46,19 @@ struct Done {
 }
 
 impl Member {
-    /// The outer error fails the batch, and the inner one only this statement.
-    fn read(fields: &mut Fields<'_>) -> Result<Result<Member, BadInput>, BadInput> {
+    /// The outer error fails the batch, and the inner one only this statement. `memory` counts that of all statements.
+    fn read(fields: &mut Fields<'_>, memory: &mut usize) -> Result<Result<Member, BadInput>, BadInput> {
         let [on_failure] = fields.choices([ON_FAILURE])?;
         let item_on_failure = on_failure == Some("ALL_OLD");
         let is_consistent = fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false);
-        Ok(Source::read(fields)?.parse().map(|statement| Member {
-            statement,
-            is_consistent,
-            item_on_failure,
-        }))
+        let parsed = Source::read(fields)?.parse();
+        *memory += parsed.as_ref().map_or(0, Statement::memory);
+        if *memory > BATCH_BYTES {
+            return Err(BadInput::new(format!(
+                "The conditions and updates of a batch may take {BATCH_BYTES} bytes of memory; send fewer statements"
+            )));
+        }
+        Ok(parsed.map(|statement| Member { statement, is_consistent, item_on_failure }))
     }
 
     async fn into_job(self, call: &Call, capacity: Option<CapacityDetail>) -> Result<Job, ApiError> {
@@ -129,11 +133,25 @@ fn check_any_decided(outcomes: &[Result<Done, ApiError>]) -> Result<(), ApiError
     tally.finish()
 }
 
+/// Fails the gets for which the answer has no room. The client may send those again, which is not true of a write.
+fn limit_size(outcomes: &mut [Result<Done, ApiError>]) {
+    let mut bytes = 0;
+    for outcome in outcomes {
+        let Ok(Done { item: Some(json), .. }) = outcome else { continue };
+        bytes += json.len();
+        if bytes > MESSAGE_BYTES {
+            *outcome = Err(ErrorType::Throttling.with("The answer is full; send this statement again"));
+        }
+    }
+}
+
 impl BatchExecute {
     pub fn read(fields: &mut Fields<'_>) -> Result<BatchExecute, BadInput> {
         let [capacity] = fields.choices([CapacityDetail::PARAMETER])?;
-        let members =
-            fields.required("Statements")?.list(1..=BATCH_WRITES, |field| field.object(Member::read))?;
+        let mut memory = 0;
+        let members = fields
+            .required("Statements")?
+            .list(1..=BATCH_WRITES, |field| field.object(|fields| Member::read(fields, &mut memory)))?;
         let batch = BatchExecute { members, capacity: CapacityDetail::of(capacity) };
         if batch.reads().is_some() && !batch.statements().all(Statement::is_select) {
             return Err(BadInput::new(
@@ -152,6 +170,7 @@ impl BatchExecute {
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
+        let only_reads = self.reads().is_some();
         let mut tables = Vec::new();
         let mut jobs = Vec::new();
         for member in self.members {
@@ -166,8 +185,11 @@ impl BatchExecute {
             return Err(BadInput::new("Provided list of item keys contains duplicates").into());
         }
         drop(targets);
-        let outcomes = join_all(jobs.into_iter().map(|job| run_job(job, &call))).await;
+        let mut outcomes = join_all(jobs.into_iter().map(|job| run_job(job, &call))).await;
         check_any_decided(&outcomes)?;
+        if only_reads {
+            limit_size(&mut outcomes);
+        }
         Ok(report(&tables, &outcomes, self.capacity))
     }
 }

@@ -15,7 +15,7 @@
 //! 1. A parameter is never text. The parser takes the next value where it meets a `?`.
 //! 2. The length of a statement is checked before it is split into tokens, and its depth before each recursion.
 //! 3. The keys in a `WHERE` only decide what is read. The whole `WHERE` decides what is returned.
-//! 4. A `NextToken` is the key of an item, so any node can continue.
+//! 4. A `NextToken` has the key of an item, so any node can continue.
 //!
 //! The parser is Quoral's own. `partiql-parser`, the crate of PartiQL's authors, parses only queries: its issues 180 and 472, which
 //! ask for `INSERT`, `UPDATE` and `DELETE`, are open. It also generates its parser with LALRPOP during each fresh build.
@@ -30,6 +30,7 @@ pub mod plan;
 mod select;
 mod source;
 pub mod statement;
+mod token;
 mod transaction;
 mod write;
 

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt as _;
 
 use super::plan::{Plan, check_order, single_key};
 use super::statement::Select;
+use super::token::{Fingerprint, foreign_token};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::keys::{KeySchema, check_exactly};
@@ -21,41 +20,16 @@ use crate::frontend::dynamodb::items::batch_get::GETS_AT_ONCE;
 use crate::frontend::dynamodb::items::get::{self, GetOptions};
 use crate::frontend::dynamodb::search::{self, Extent, Search, Segment};
 use crate::frontend::dynamodb::shape::Shape;
-use crate::types::hash;
-
-/// A `NextToken` begins with so many bytes of the hash of its statement.
-const FINGERPRINT_BYTES: usize = 8;
 
 /// The parameters of `ExecuteStatement` that concern a page.
 pub struct Paging {
-    pub text: String,
+    pub fingerprint: Fingerprint,
     /// The key in the `NextToken`.
     pub start: Option<Item>,
     /// How many items are read, before the filter.
     pub limit: u64,
     pub is_consistent: bool,
     pub capacity: Option<CapacityDetail>,
-}
-
-fn foreign_token() -> BadInput {
-    BadInput::new("NextToken does not match request")
-}
-
-fn token(text: &str, key: &Item) -> String {
-    STANDARD.encode([&hash::of::<FINGERPRINT_BYTES>(text.as_bytes())[..], &key.to_json()[..]].concat())
-}
-
-/// The key in a token that was made for the statement with this text.
-pub fn key_in(token: &str, text: &str) -> Result<Item, BadInput> {
-    let invalid = || BadInput::new("Invalid NextToken");
-    let bytes = STANDARD.decode(token).map_err(|_| invalid())?;
-    let (fingerprint, json) = bytes.split_first_chunk::<FINGERPRINT_BYTES>().ok_or_else(invalid)?;
-    let key = Item::from_json(json).map_err(|_| invalid())?;
-    if *fingerprint == hash::of::<FINGERPRINT_BYTES>(text.as_bytes()) {
-        Ok(key)
-    } else {
-        Err(foreign_token())
-    }
 }
 
 impl Select {
@@ -115,7 +89,7 @@ impl Select {
                 (extents.next().ok_or_else(foreign_token)?, extents.collect())
             }
         };
-        let Paging { text, start, limit, is_consistent, capacity } = paging;
+        let Paging { fingerprint, start, limit, is_consistent, capacity } = paging;
         let search = Search {
             table: table.name.clone(),
             index: self.index,
@@ -130,7 +104,7 @@ impl Select {
         search.check_paths(&table.schema)?;
         let page = search.collect(further, call, &table).await?;
         let answer =
-            page.cursor().map_or_else(Answer::default, |key| Answer::of("NextToken", token(&text, key)));
+            page.cursor().map_or_else(Answer::default, |key| Answer::of("NextToken", fingerprint.token(key)));
         Ok(page.complete(answer))
     }
 
@@ -171,7 +145,7 @@ impl Select {
         answer.add_json("Items", &items.close());
         if done < keys.len() {
             let last = &keys[done - 1];
-            answer.add("NextToken", token(&paging.text, last));
+            answer.add("NextToken", paging.fingerprint.token(last));
             answer.add_json("LastEvaluatedKey", &last.to_json());
         }
         if let Some(detail) = paging.capacity {

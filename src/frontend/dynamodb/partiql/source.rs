@@ -13,7 +13,7 @@ use crate::frontend::dynamodb::fields::Fields;
 const STATEMENT_CHARS: usize = 8_192;
 
 pub struct Source {
-    pub(super) text: String,
+    text: String,
     parameters: Vec<Arc<Value>>,
 }
 
@@ -27,9 +27,8 @@ impl Source {
         Ok(Source { text, parameters: parameters.unwrap_or_default() })
     }
 
-    /// Moves the parameters into the statement.
-    pub fn parse(&mut self) -> Result<Statement, BadInput> {
-        let mut parser = Parser::new(&self.text, std::mem::take(&mut self.parameters))?;
+    pub fn parse(self) -> Result<Statement, BadInput> {
+        let mut parser = Parser::new(&self.text, self.parameters)?;
         let statement = Statement::parse(&mut parser)?;
         parser.finish()?;
         Ok(statement)

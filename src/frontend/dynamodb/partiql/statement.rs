@@ -88,6 +88,16 @@ impl Statement {
         Ok(Statement { table, verb: Verb::Write(write) })
     }
 
+    /// The memory of its clause and its update, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        match &self.verb {
+            Verb::Select(select) => select.clause.as_ref().map_or(0, Condition::memory),
+            Verb::Write(Write::Insert { .. }) => 0,
+            Verb::Write(Write::Update { update, clause, .. }) => update.memory() + clause.memory(),
+            Verb::Write(Write::Delete { clause, .. } | Write::Exists { clause }) => clause.memory(),
+        }
+    }
+
     pub(super) fn is_select(&self) -> bool {
         matches!(self.verb, Verb::Select(_))
     }

@@ -43,15 +43,8 @@ fn admit(statement: &Statement, size: &mut Size) -> Result<(), BadInput> {
         Verb::Write(write) if write.returned() != Returned::Nothing => {
             return Err(BadInput::new("RETURNING clause is not supported in ExecuteTransaction."));
         }
-        Verb::Select(Select { clause: None, .. }) => {}
-        Verb::Select(Select { clause: Some(clause), .. })
-        | Verb::Write(Write::Delete { clause, .. } | Write::Exists { clause }) => {
-            size.expressions += clause.memory()
-        }
-        Verb::Write(Write::Update { update, clause, .. }) => {
-            size.expressions += update.memory() + clause.memory()
-        }
         Verb::Write(Write::Insert { size: bytes, .. }) => size.items += bytes,
+        Verb::Select(_) | Verb::Write(_) => size.expressions += statement.memory(),
     }
     size.check()
 }
@@ -66,7 +59,7 @@ impl ExecuteTransaction {
         for (at, field) in
             fields.required("TransactStatements")?.list(1..=TRANSACTION_KEYS, Ok)?.into_iter().enumerate()
         {
-            let (mut source, [on_failure]) =
+            let (source, [on_failure]) =
                 field.object(|fields| Ok((Source::read(fields)?, fields.choices([ON_FAILURE])?)))?;
             let statement = source.parse().map_err(|why| in_statement(at, &why))?;
             admit(&statement, &mut size).map_err(|why| in_statement(at, &why))?;
