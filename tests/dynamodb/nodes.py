@@ -140,8 +140,12 @@ class Cluster:
         entries = [json.loads(line) for line in whole_lines if line.startswith("{")]
         return [entry for entry in entries if wanted.items() <= entry.items()]
 
+    def send_signal(self, number, *nodes):
+        for node in nodes:
+            os.kill(int((self.folder / f"n{node + 1}/pid").read_text()), number)
+
     def kill(self, node):
-        os.kill(int((self.folder / f"n{node + 1}/pid").read_text()), signal.SIGKILL)
+        self.send_signal(signal.SIGKILL, node)
         wait_until(lambda: not is_open(self.ports[node]))
 
 

@@ -1,9 +1,12 @@
 """What Amazon accepts is accepted, and what it refuses is refused in its words, on which programs match."""
 
 import json
+import re
+import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from nodes import headers_of
+from nodes import headers_of, wait_until
 from tables import INVALID, NOT_FOUND, Table, definitions, index, key_schema, refused, typed, values
 
 KEY = typed(pk="a", sk="b")
@@ -224,6 +227,11 @@ def test_json_that_amazon_takes_although_no_sdk_writes_it(cluster, clients):
     assert "Serialization" in send(cluster, "Scan", TableName=table.name, ConsistentRead="maybe")[1]["__type"]
 
 
+def test_a_misspelt_setting_alone_is_no_update_of_a_table(cluster, table):
+    _, answer = send(cluster, "UpdateTable", TableName=table.name, DeletionProtection=True)
+    assert answer["message"].startswith("At least one of")
+
+
 def spoiled(shape, value):
     """Yields the name of each parameter of each object in `value`, and a copy in which that parameter is nonsense."""
     if shape.type_name == "list":
@@ -272,3 +280,28 @@ def test_no_two_answers_have_the_same_request_id(start):
     with start() as cluster:
         answers = [send(cluster, operation, node) for node in range(3) for operation in ("ListTables", "Unknown")]
     assert len({headers["x-amzn-RequestId"] for headers, _ in answers}) == len(answers)
+
+
+def test_the_log_has_the_request_ids_of_some_unknown_outcomes(start):
+    with start() as cluster, ThreadPoolExecutor(60) as pool:
+        table = Table([cluster.client()]).create()
+        unknown = set()
+
+        def put(number):
+            return send(cluster, "PutItem", TableName=table.name, Item=typed(pk=str(number)))
+
+        def has_many_unknown_outcomes():
+            """A node that has noticed that it is alone knows that its writes fail. So this may take several turns."""
+            wait_until(lambda: put(0)[1] == {})
+            cluster.send_signal(signal.SIGSTOP, 1, 2)
+            try:
+                answers = list(pool.map(put, range(60)))
+            finally:
+                cluster.send_signal(signal.SIGCONT, 1, 2)
+            unknown.update(headers["x-amzn-RequestId"] for headers, body in answers if "Internal" in str(body))
+            return len(unknown) > 20
+
+        wait_until(has_many_unknown_outcomes)
+        log = cluster.folder / "n1/log"
+        logged = wait_until(lambda: unknown.intersection(re.findall("[0-9A-F]{32}", log.read_text())))
+        assert logged < unknown

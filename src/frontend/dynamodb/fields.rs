@@ -240,7 +240,7 @@ impl<'a> Field<'a> {
     pub fn object<T>(self, read: impl FnOnce(&mut Fields<'a>) -> Result<T, BadInput>) -> Result<T, BadInput> {
         let mut fields = Fields::of(self)?;
         let value = read(&mut fields)?;
-        fields.finish()?;
+        fields.refuse_left_out()?;
         Ok(value)
     }
 }
@@ -252,7 +252,7 @@ impl<'a> Fields<'a> {
         Ok(Fields { path: field.path, members })
     }
 
-    fn finish(self) -> Result<(), BadInput> {
+    pub fn refuse_left_out(&self) -> Result<(), BadInput> {
         match self.members.iter().find(|(name, _)| LEFT_OUT.contains(&name.as_str())) {
             Some((name, _)) => Err(BadInput::new(format!("Quoral does not support the parameter {name}"))),
             None => Ok(()),

@@ -8,11 +8,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::call::{Call, Turns, parsing};
 use super::cors::Origins;
@@ -45,6 +48,10 @@ pub struct PortSettings {
     pub has_encrypted_disks: bool,
 }
 
+/// The log gets at most so many unknown outcomes in each period. A node that loses its majority can have thousands at once.
+const LOG_LINES: usize = 20;
+const LOG_PERIOD: Duration = Duration::from_secs(60);
+
 pub struct Port {
     settings: PortSettings,
     node: Arc<dyn TableHandler>,
@@ -54,6 +61,8 @@ pub struct Port {
     /// The first half of each request id. It is random, so ids differ between nodes and after a restart.
     id_prefix: u64,
     requests: AtomicU64,
+    /// When the recent unknown outcomes were logged.
+    logged: Mutex<Vec<Instant>>,
 }
 
 impl Routes for Port {
@@ -104,6 +113,17 @@ impl Port {
             turns: Arc::default(),
             id_prefix: RandomState::new().hash_one(()),
             requests: AtomicU64::new(0),
+            logged: Mutex::default(),
+        }
+    }
+
+    fn log_unknown_outcome(&self, request_id: &str, operation: &str, error: &ApiError) {
+        let now = Instant::now();
+        let mut logged = self.logged.lock();
+        logged.retain(|at| *at + LOG_PERIOD > now);
+        if logged.len() < LOG_LINES {
+            logged.push(now);
+            tracing::warn!(%request_id, operation, error = ?error.message, "a DynamoDB request has an unknown outcome");
         }
     }
 
@@ -124,7 +144,7 @@ impl Port {
             format!("{:016X}{:016X}", self.id_prefix, self.requests.fetch_add(1, Ordering::Relaxed));
         let mut response = result.unwrap_or_else(|error| {
             if error.kind == ErrorType::InternalServerError {
-                tracing::warn!(%request_id, operation, error = ?error.message, "a DynamoDB request has an unknown outcome");
+                self.log_unknown_outcome(&request_id, operation, &error);
             }
             let json = error.body().close();
             let held = self.node.hold(json.len(), true);

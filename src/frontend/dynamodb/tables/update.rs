@@ -91,12 +91,7 @@ impl UpdateTable {
         let name = fields.table_name()?;
         let definitions =
             fields.optional("AttributeDefinitions", key_schema::definitions)?.unwrap_or_default();
-        if fields.rest().is_empty() {
-            return Err(BadInput::new(
-                "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification \
-                 or ReplicaUpdates is required",
-            ));
-        }
+        let members = fields.rest().len();
         let settings = Settings::read(fields)?;
         let index_updates = match fields.take("GlobalSecondaryIndexUpdates") {
             Some(list) => list.list(0..=2 * GLOBAL_INDEXES, |field| {
@@ -111,6 +106,13 @@ impl UpdateTable {
             )));
         }
         let encryption = fields.optional("SSESpecification", encryption::read)?;
+        fields.refuse_left_out()?;
+        if fields.rest().len() == members {
+            return Err(BadInput::new(
+                "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification \
+                 or ReplicaUpdates is required",
+            ));
+        }
         Ok(UpdateTable { name, settings, encryption, index_updates })
     }
 
