@@ -31,8 +31,18 @@ pub fn among(keyspaces: &[KeyspaceInfo], name: &str) -> NumberKeys {
     schema.map(|schema| NumberKeys::of(&schema.key)).unwrap_or_default()
 }
 
+/// A proxy may allow only the calls that read and write keys. Then no table is known, and all keys count as stored forms.
+pub async fn known_keyspaces(client: &Client) -> Result<Vec<KeyspaceInfo>, CliError> {
+    match keyspaces(client).await {
+        Err(error) if matches!(error.code, "UNIMPLEMENTED" | "PERMISSION_DENIED" | "UNAUTHENTICATED") => {
+            Ok(Vec::new())
+        }
+        answer => Ok(answer?.keyspaces),
+    }
+}
+
 pub async fn ask(client: &Client, keyspace: &str) -> Result<NumberKeys, CliError> {
-    Ok(among(&keyspaces(client).await?.keyspaces, keyspace))
+    Ok(among(&known_keyspaces(client).await?, keyspace))
 }
 
 /// Finds out which key the user means. Only a key with a number in it costs a request.

@@ -193,10 +193,10 @@ async fn with_stored_keys(
     mut gets: Vec<proto::TransactKey>,
 ) -> Result<Vec<proto::TransactKey>, CliError> {
     if gets.iter().any(|get| NumberKeys::may_apply(&get.key, &get.sort)) {
-        let list = super::request::keyspaces(&global.client()?).await?;
+        let keyspaces = number_keys::known_keyspaces(&global.client()?).await?;
         for get in &mut gets {
             let name = if get.keyspace.is_empty() { global.keyspace() } else { &get.keyspace };
-            let numbers = number_keys::among(&list.keyspaces, name);
+            let numbers = number_keys::among(&keyspaces, name);
             get.key = numbers.partition_key(&get.key);
             get.sort = number_keys::sort_key(numbers, &get.sort);
         }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use quoral_client::RawWatch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::lines::{Cursors, Lines};
@@ -89,12 +88,7 @@ impl WatchArgs {
 
     /// A signal is the usual end, and no error unless a mark was asked for.
     pub async fn run(self, global: &Global) -> CliResult {
-        let mut request = self.request(global)?;
-        if NumberKeys::may_apply(&request.key, &[]) {
-            let numbers = number_keys::ask(&global.client()?, global.keyspace()).await?;
-            request.key = numbers.partition_key(&request.key);
-        }
-        let watch = global.client()?.routed()?.watch_raw(request);
+        let request = self.request(global)?;
         let mut signals = Signals::new()?;
         let mut stdout = Stdout::default();
         let cursors = match (self.cursors, self.until_mark && global.json()) {
@@ -103,7 +97,7 @@ impl WatchArgs {
             (false, false) => Cursors::Never,
         };
         let end = tokio::select! {
-            end = self.follow(global, watch, Lines::new(global.json(), cursors), &mut stdout) => end,
+            end = self.follow(global, request, Lines::new(global.json(), cursors), &mut stdout) => end,
             closed = stdout::closed() => Err(closed),
             () = signals.next() => {
                 timeout(LAST_LINES_WITHIN, stdout.flush()).await.unwrap_or(Ok(()))?;
@@ -130,10 +124,15 @@ impl WatchArgs {
     async fn follow(
         &self,
         global: &Global,
-        watch: RawWatch,
+        mut request: WatchRequest,
         mut lines: Lines,
         stdout: &mut Stdout,
     ) -> Result<(), CliError> {
+        if NumberKeys::may_apply(&request.key, &[]) {
+            let numbers = number_keys::ask(&global.client()?, global.keyspace()).await?;
+            request.key = numbers.partition_key(&request.key);
+        }
+        let watch = global.client()?.routed()?.watch_raw(request);
         let mut watch = if self.until_mark { watch } else { watch.give_up_after(TELL_AFTER) };
         let mut is_patient = false;
         let mut knows_keys = false;

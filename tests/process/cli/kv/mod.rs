@@ -106,6 +106,15 @@ fn fields_of(value: &Value, names: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn keys_with_numbers_are_read_although_the_list_of_keyspaces_is_forbidden() {
+    let world = World::new().await;
+    world.run(&["put", "042", "tea", "--sort", "9"]).await.exits(0);
+    lock(&world.shared).forbids_list = true;
+    assert_eq!(world.run(&["get", "042", "--sort", "9"]).await.exits(0).text(), "tea");
+    assert_eq!(world.run(&["scan", "042"]).await.exits(0).text(), "042\t9\ttea\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_value_comes_back_raw() {
     let world = World::new().await;
     assert_eq!(world.run(&["put", "k", "v 1"]).await.exits(0).out, b"");
