@@ -160,7 +160,7 @@ impl Coordinator {
         let WriteRequest { key, idempotency, .. } = request;
         if write.attempt.is_of_sdk() && idempotency.invocation.is_some_and(|call| call.is_retry) {
             let recalled = Box::pin(self.consensus.recall(route, key, &write, deadline)).await?;
-            match retry::next(&write, recalled) {
+            match retry::next(write.attempt.id, recalled) {
                 Next::Answer(result) => return Ok(result),
                 Next::Write(attempt) => write.attempt = attempt,
             }

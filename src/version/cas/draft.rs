@@ -371,13 +371,9 @@ impl Draft {
 
     fn note_reply(&mut self, reply: ProgramReply, changes_key: bool, attempt: Attempt) -> Outcome {
         // A retry leaves a receipt even if it changes nothing. A later attempt that finds this receipt needs the reply.
-        let outcome = if !changes_key && attempt.droppable().is_some() {
-            Outcome::Unchanged
-        } else if !changes_key && attempt.is_of_sdk() {
-            Outcome::Replied(ReplyNote::of_refusal(&reply))
-        } else {
-            Outcome::Replied(ReplyNote::of_program(&reply))
-        };
+        let is_noted = changes_key || attempt.droppable().is_none();
+        let outcome =
+            if is_noted { Outcome::Replied(ReplyNote::of_program(&reply)) } else { Outcome::Unchanged };
         self.reply = Some(reply);
         outcome
     }

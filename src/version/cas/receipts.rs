@@ -14,8 +14,8 @@
 //! 5. An id that a node has made says when that node stops repeating it. After that time its receipt is dropped by rule 1, however
 //!    few the key has. So a key that is written every few seconds carries a few receipts, and not `CAS_RECEIPTS`. The same
 //!    holds for the first attempt of an AWS SDK, after `ANNEX_LIFE`.
-//! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay, and they don't count in rule 2.
-//!    So they are never refused, and cause no refusal of another write.
+//! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay pinned, and they don't count in
+//!    rule 2. So they are never refused, and cause no refusal of another write. Older ones are dropped by rules 1 and 4.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
@@ -157,17 +157,6 @@ impl ReplyNote {
     /// Whether the reply was too long for the note.
     pub fn is_digest(&self) -> bool {
         self.length > 0 && self.bytes[0] == 0
-    }
-
-    /// Marks the digest of a reply to a write that has changed nothing, by leaving out its last byte.
-    pub fn of_refusal(reply: &ProgramReply) -> ReplyNote {
-        let note = ReplyNote::of_program(reply);
-        if note.is_digest() { ReplyNote::of(&note.bytes[..NOTE_BYTES - 1]) } else { note }
-    }
-
-    /// Whether it is a digest with that mark. Only the writes of AWS SDKs get it.
-    pub fn is_of_refusal(&self) -> bool {
-        self.is_digest() && usize::from(self.length) < NOTE_BYTES
     }
 
     /// `None` if the note is a digest.
@@ -331,7 +320,8 @@ impl Receipts {
             };
         }
         if attempt.is_sdk_retry() {
-            return Ok(None);
+            let was_sent = !attempt.is_first || sent_in.is_some();
+            return if was_sent { Err(Obstacle::Forgotten) } else { Ok(None) };
         }
         let may_be_dropped = |dropped: Origin| match attempt.droppable() {
             Some(_) => sent_in.is_some_and(|serial| serial <= dropped.serial),
@@ -378,18 +368,30 @@ impl Receipts {
     /// Rule 6. `serial` is that of the version which has the outcome.
     fn pin_retry(&mut self, id: RequestId, mark: [u8; 4], outcome: Outcome, serial: Serial) {
         self.kept.retain(|receipt| receipt.id != id.0 || !receipt.is_of_retry());
-        if self.retries() >= CAS_RETRIES
-            && let Some(oldest) = self.kept.iter().position(Receipt::is_of_retry)
-        {
-            self.kept.remove(oldest);
-        }
         let origin = Origin { id_time: None, serial, age_ms: self.age_ms };
         self.kept.push(Receipt { id: id.0, fingerprint: mark, outcome, origin });
+    }
+
+    /// Rule 6. A bar is removed, and an outcome becomes the receipt of a first attempt, so that it gets into an annex.
+    fn unpin_oldest_retries(&mut self, now: WallMs) {
+        let mut excess = self.retries().saturating_sub(CAS_RETRIES);
+        self.kept.retain_mut(|receipt| {
+            if excess == 0 || !receipt.is_of_retry() {
+                return true;
+            }
+            excess -= 1;
+            let has_outcome = receipt.fingerprint == RETRIED;
+            let age_ms = self.age_ms.saturating_sub(receipt.origin.age_ms);
+            receipt.fingerprint = SDK_FINGERPRINT;
+            receipt.origin.id_time = Some(WallMs(now.0.saturating_sub(age_ms)));
+            has_outcome
+        });
     }
 
     /// Keeps the pinned receipts, all of the latest `versions`, and at most the latest `count` others. Of those that nobody should
     /// await any more it keeps fewer. Any numbers are safe. Returns the dropped receipts for which a sender may still wait.
     pub fn trim_at(&mut self, now: WallMs, count: usize, versions: u64) -> Vec<Receipt> {
+        self.unpin_oldest_retries(now);
         let mut left = self.kept.len() - self.pinned();
         let mut awaited = Vec::new();
         self.kept.retain(|receipt| {

@@ -1,14 +1,12 @@
 //! The attempts of one call of an AWS SDK, in each order, on a key that may drop its receipts at any moment.
 
-use quoral::dynamodb::write::{Change, ItemReply, ItemWrite, Returned, Wanted};
-use quoral::types::ids::{KeyspaceId, RequestId};
+use quoral::types::ids::RequestId;
 use quoral::types::limits::{ANNEX_LIFE, CAS_RECEIPT_VERSIONS, CAS_RETRIES};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange, millis};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
 use quoral::version::cas::draft::{Draft, Footing, Moment};
-use quoral::version::cas::program_reply::ProgramReply;
-use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, ReplyNote};
+use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::retry::{self, Next};
 use quoral::version::cas::version::CasVersion;
 use quoral::version::hlc::Stamp;
@@ -81,7 +79,7 @@ fn take(key: &mut Key, step: Step, fault: Fault) -> Result<Option<Step>, &'stati
                 let topic = Topic::outcome_of(write.attempt.id, write.fingerprint());
                 recalled = key.annex.find(topic).unwrap_or(recalled);
             }
-            match retry::next(&write, recalled) {
+            match retry::next(write.attempt.id, recalled) {
                 Next::Write(attempt) => return Ok(Some(Step::Write(attempt))),
                 Next::Answer(result) => result.outcome,
             }
@@ -143,7 +141,7 @@ fn a_key_keeps_the_receipts_of_its_latest_retries_only() {
     for id in 0..calls {
         let write = call(id, key.now);
         let recalled = key.run(&Command::Recall(write.attempt.id));
-        let Next::Write(attempt) = retry::next(&write, recalled) else { panic!("{id} is new") };
+        let Next::Write(attempt) = retry::next(write.attempt.id, recalled) else { panic!("{id} is new") };
         key.run(&Command::Write(CasWrite { attempt, ..write }));
     }
     for id in calls / 2..calls {
@@ -166,20 +164,19 @@ fn a_key_that_is_seldom_written_keeps_the_first_attempts_of_its_latest_versions_
 }
 
 #[test]
-fn a_lost_reply_becomes_a_success_only_if_that_misleads_nobody() {
-    let long = ProgramReply::Encoded(vec![b'D'; 100].into());
-    let success = ItemReply::Applied { attributes: None, write_units: 0 };
-    for (note, attributes, reply) in [
-        (ReplyNote::of_program(&long), Returned::AllNew, Some(ProgramReply::Encoded(success.encode()))),
-        (ReplyNote::of_program(&long), Returned::AllOld, None),
-        (ReplyNote::of_refusal(&long), Returned::AllNew, None),
-    ] {
-        let stored = postcard::to_extend(&note, Vec::new()).expect("encoded");
-        let recalled =
-            CommandResult::of_receipt(Outcome::Replied(postcard::from_bytes(&stored).expect("a note")));
-        let wanted = Wanted { attributes, ..Wanted::default() };
-        let item = ItemWrite { table: KeyspaceId(2), change: Change::Delete, condition: None, wanted };
-        let write = CasWrite { mutation: Mutation::Item(item.into()), ..call(1, WallMs(0)) };
-        assert_eq!(retry::next(&write, recalled.clone()), Next::Answer(CommandResult { reply, ..recalled }));
+fn a_retry_that_others_have_pushed_out_takes_no_second_effect() {
+    let mut key = Key::default();
+    let write = call(0, key.now);
+    let recall = Command::Recall(write.attempt.id);
+    let Next::Write(attempt) = retry::next(write.attempt.id, key.run(&recall)) else { panic!("it is new") };
+    let outcome = key.run(&Command::Write(CasWrite { attempt, ..write.clone() })).outcome;
+    for other in 1..=CAS_RETRIES as u128 {
+        key.run(&Command::Recall(call(other, key.now).attempt.id));
     }
+    key.drop_receipts();
+
+    let repeat = CasWrite { attempt: Attempt { is_first: false, ..attempt }, ..write.clone() };
+    assert_eq!(key.run(&Command::Write(repeat)).outcome, Err(Obstacle::Forgotten));
+    let annexed = key.annex.find(Topic::outcome_of(attempt.id, write.fingerprint()));
+    assert_eq!((annexed.map(|found| found.outcome), key.count()), (Some(outcome), 1));
 }
