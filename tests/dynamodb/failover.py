@@ -80,7 +80,7 @@ class Nodes:
             meta skgid {FIRST_GROUP + node} th dport {{ {", ".join(peers)} }} drop
         }}; }}"""
         subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True)
-        wait_until(lambda: self.cluster.http(self.cluster.ports[node], "GET", "/")[0] == 503)
+        wait_until(lambda: self.cluster.http(self.cluster.ports[node], "GET", "/?majority")[0] == 503)
         yield
         subprocess.run(["nft", "delete", "table", "inet", "cut"], check=True)
 

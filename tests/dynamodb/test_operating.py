@@ -107,7 +107,8 @@ def test_two_nodes_serve_and_one_alone_answers_503(start):
             assert sorted(item["pk"] for item in items) == list(range(20))
 
         port, http_port = cluster.ports[0], cluster.base_port + 2
-        assert [cluster.http(port, "GET", "/")[0], cluster.http(http_port, "GET", "/readyz?majority")[0]] == [200, 200]
+        checks = [(port, "/?majority"), (http_port, "/readyz?majority=true"), (port, "/"), (http_port, "/readyz")]
+        assert [cluster.http(at, "GET", path)[0] for at, path in checks] == [200] * 4
 
         cluster.kill(1)
         alone = Table(clients[:1], table.name)
@@ -117,8 +118,7 @@ def test_two_nodes_serve_and_one_alone_answers_503(start):
         assert status_of_put(alone, pk=0) == 503
 
         # A load balancer learns of it, and gets the client's next attempt on a new connection.
-        wait_until(lambda: cluster.http(port, "GET", "/")[0] == 503)
-        assert [cluster.http(http_port, "GET", path)[0] for path in ("/readyz?majority", "/readyz")] == [503, 200]
+        wait_until(lambda: [cluster.http(at, "GET", path)[0] for at, path in checks] == [503, 503, 200, 200])
         get = json.dumps({"TableName": table.name, "Key": typed(pk=0)})
         for status, headers, _ in (
             cluster.http(port, "POST", "/", get, headers_of("GetItem")),

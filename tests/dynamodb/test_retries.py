@@ -45,6 +45,16 @@ def test_all_attempts_get_the_values_of_the_one_write(cluster, table, order, oth
     assert table.get(pk="a")["n"] == 1 + others
 
 
+def test_the_headers_of_php_work_too(cluster, table):
+    call = add(cluster, table)
+    call.headers["aws-sdk-invocation-id"] = call.headers.pop("amz-sdk-invocation-id")
+    assert cluster.post({**call.headers, "aws-sdk-retry": "0/0"}, call.body) == (200, "")
+    for _ in range(MANY):
+        add(cluster, table).attempt(1)
+    assert cluster.post({**call.headers, "aws-sdk-retry": "1/50"}, call.body) == (200, "")
+    assert table.get(pk="a")["n"] == 1 + MANY
+
+
 def test_the_winner_of_a_lock_hears_that_it_has_won(cluster, table):
     lock = {"TableName": table.name, "Item": typed(pk="a"), "ConditionExpression": "attribute_not_exists(pk)"}
     winner, loser = Call(cluster, "PutItem", **lock), Call(cluster, "PutItem", **lock)

@@ -15,20 +15,26 @@ use crate::types::ids::RequestId;
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
 /// Like `ttl=20260131T235959Z; attempt=2; max=3`.
 const ATTEMPT: &str = "amz-sdk-request";
+/// The SDK for PHP has other headers.
+const PHP_INVOCATION_ID: &str = "aws-sdk-invocation-id";
+/// The number of retries so far and the last pause, like `1/50`.
+const PHP_RETRIES: &str = "aws-sdk-retry";
+
+fn is_retry(headers: &HeaderMap) -> bool {
+    let attempt = text(headers, ATTEMPT).split(';').find_map(|part| part.trim().strip_prefix("attempt="));
+    let retries = text(headers, PHP_RETRIES).split('/').next();
+    let number = |digits: Option<&str>| digits.and_then(|digits| digits.parse::<u32>().ok()).unwrap_or(0);
+    number(attempt) > 1 || number(retries) > 0
+}
 
 /// `None` if the client does not name its calls.
 pub async fn of(headers: &HeaderMap, operation: &str, body: &Bytes) -> Option<Invocation> {
-    let name = text(headers, INVOCATION_ID);
-    if name.is_empty() {
-        return None;
-    }
+    let names = [text(headers, INVOCATION_ID), text(headers, PHP_INVOCATION_ID)];
+    let name = names.into_iter().find(|name| !name.is_empty())?;
     // No header contains a line end, so the parts can't run into each other.
     let head = format!("{name}\n{operation}\n");
     let body = body.clone();
     let hash =
         parsing(body.len(), move || hash::Hasher::new().update(head.as_bytes()).update(&body).finish());
-    let id = RequestId(u128::from_be_bytes(hash.await));
-    let attempt = text(headers, ATTEMPT).split(';').find_map(|part| part.trim().strip_prefix("attempt="));
-    let number: u32 = attempt.and_then(|number| number.parse().ok()).unwrap_or(1);
-    Some(Invocation { id, is_retry: number > 1 })
+    Some(Invocation { id: RequestId(u128::from_be_bytes(hash.await)), is_retry: is_retry(headers) })
 }

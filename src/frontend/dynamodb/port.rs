@@ -27,7 +27,7 @@ use crate::api::TableHandler;
 use crate::dynamodb::limits::MESSAGE_BYTES;
 use crate::frontend::admission::{CallAdmission, hold_parts, overloaded};
 use crate::frontend::http::body::{BodyLimits, RequestBody};
-use crate::frontend::http::health::HttpState;
+use crate::frontend::http::health::{HttpState, wants_majority};
 use crate::frontend::http::kv::answer::{of_task, unread};
 use crate::frontend::http::permit::ClientPermit;
 use crate::frontend::http::server::Routes;
@@ -76,9 +76,10 @@ impl Routes for Port {
             let (head, body) = request.into_parts();
             let mut body = RequestBody::new(body);
             let is_root = head.uri.path() == "/" && head.uri.query().is_none_or(str::is_empty);
+            let is_check = is_root || (head.uri.path() == "/" && wants_majority(&head.uri));
             let mut response = match head.method {
                 Method::POST if is_root => self.post(permit, caller, &head, &mut body).await,
-                Method::GET | Method::HEAD if is_root => match self.health.ready_with_majority() {
+                Method::GET | Method::HEAD if is_check => match self.health.check(&head.uri) {
                     Ok(how) => format!("healthy: {how}\n").into_response(),
                     Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
                 },

@@ -24,14 +24,19 @@ pub trait HttpState: Guarded {
     /// All metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 
-    /// Like [`HttpState::ready`], for the load balancers of clients whose requests all need a majority.
-    fn ready_with_majority(&self) -> Result<String, String> {
+    /// Like [`HttpState::ready`], but the address may ask for a majority too.
+    fn check(&self, uri: &Uri) -> Result<String, String> {
         let how = self.ready()?;
-        if (self.guard().may_be_behind)() {
-            return Err("cut off: it does not reach a majority of the nodes".into());
+        if wants_majority(uri) && (self.guard().may_be_behind)() {
+            return Err("no majority: it is cut off from the other nodes, or still waits for them".into());
         }
         Ok(how)
     }
+}
+
+/// Whether a health check has the parameter `majority`, with any value.
+pub fn wants_majority(uri: &Uri) -> bool {
+    uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some("majority"))
 }
 
 /// The three routes.
@@ -44,8 +49,7 @@ pub fn router(state: Arc<dyn HttpState>) -> Router {
 }
 
 async fn ready(State(state): State<Arc<dyn HttpState>>, uri: Uri) -> impl IntoResponse {
-    let readiness = if uri.query() == Some("majority") { state.ready_with_majority() } else { state.ready() };
-    match readiness {
+    match state.check(&uri) {
         Ok(how) => (StatusCode::OK, format!("{how}\n")),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }

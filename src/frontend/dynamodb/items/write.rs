@@ -170,7 +170,7 @@ pub async fn send(call: &Call, request: Valid<WriteRequest>) -> Result<Written, 
         }
         Some(ItemReply::Refused(why)) => Err(ErrorType::Validation.with(why)),
         None => Err(ErrorType::InternalServerError
-            .with("The write may have been applied, but its reply can't be read")),
+            .with("The write may have been applied, but no replica still has the values to return")),
     }
 }
 
