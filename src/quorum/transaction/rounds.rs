@@ -40,10 +40,12 @@ impl Rounds {
 
     /// Notes that a round has not got this key. From now on it is asked alone, and so are some after it, which the same holder may have.
     pub fn note_busy(&mut self, position: usize) {
-        if !self.is_alone[position] {
-            self.span = self.is_alone.len().min(self.span * GROWTH);
-            let end = self.is_alone.len().min(position + self.span);
-            self.is_alone[position..end].fill(true);
+        if self.is_alone[position] {
+            return;
         }
+        let keys = self.is_alone.len();
+        self.span = keys.min(self.span * GROWTH);
+        let start = if self.span == keys { 0 } else { position };
+        self.is_alone[start..keys.min(position + self.span)].fill(true);
     }
 }
