@@ -67,7 +67,7 @@ pub fn show(global: &Global, key: &NamedKey, answer: &proto::ExplainResponse) ->
 fn to_json(named: &NamedKey, answer: &proto::ExplainResponse) -> Value {
     let key = &named.stored;
     let mut object = Map::new();
-    number_keys::insert_number(&mut object, named.sort_number);
+    number_keys::insert_number(&mut object, named.sort_number.clone());
     output::insert_bytes(&mut object, "key", key.partition_key());
     if !key.sort_key().is_empty() {
         output::insert_bytes(&mut object, "sort", key.sort_key());

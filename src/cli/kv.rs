@@ -464,7 +464,7 @@ impl Acknowledged {
 /// The answer to a touch has no context, and says nothing of the replicas.
 fn found_json(key: &NamedKey, answer: &proto::GetResponse, is_touch: bool) -> Value {
     let mut object = key_object(key.stored.partition_key(), key.stored.sort_key());
-    number_keys::insert_number(&mut object, key.sort_number);
+    number_keys::insert_number(&mut object, key.sort_number.clone());
     object.insert("found".into(), answer.found.into());
     object.insert("siblings".into(), siblings_json(&answer.siblings));
     if is_touch {

@@ -417,12 +417,17 @@ impl Load {
     /// Handles the next rows, or the error, that the reader thread has sent.
     fn take(&mut self, chunk: Chunk) {
         match chunk {
-            Chunk::Batch(Batch { rows, bad, point, expansion }) => {
+            Chunk::Batch(Batch { rows, bad, note, point, expansion }) => {
                 self.expansion = expansion;
                 self.unused_expiry_field.take_if(|_| rows.iter().any(|(_, row)| row.expires_at_ms.is_some()));
                 let is_first = self.acknowledged.rows == 0 && self.open.is_empty();
                 if is_first && !self.is_table && rows.first().is_some_and(|(_, row)| reader::is_item(row)) {
                     self.progress.note(ITEMS_WITHOUT_TABLE);
+                }
+                if let Some(note) = note
+                    && !rows.is_empty()
+                {
+                    self.progress.note(&format!("load: {note}"));
                 }
                 for (at, problem) in bad {
                     self.skip(at, &problem.to_string());

@@ -12,9 +12,7 @@ use super::client::Client;
 use super::output::{self, CliError};
 use super::request::{key_object, keyspaces};
 use crate::dynamodb::keys::KeySchema;
-use crate::dynamodb::number::Number;
 use crate::proto::KeyspaceInfo;
-use crate::text::escape::escape;
 use crate::text::number_keys::{NamedKey, NumberKeys};
 use crate::types::key::Key;
 
@@ -75,9 +73,9 @@ fn tell(remark: Option<&str>) {
 }
 
 /// The number is a string, because many readers of JSON would round its 38 digits.
-pub fn insert_number(object: &mut Map<String, Value>, sort_number: Option<Number>) {
+pub fn insert_number(object: &mut Map<String, Value>, sort_number: Option<String>) {
     if let Some(number) = sort_number {
-        object.insert("sort_number".into(), number.to_string().into());
+        object.insert("sort_number".into(), number.into());
     }
 }
 
@@ -93,13 +91,19 @@ impl KeyFormat {
         KeyFormat { numbers, is_terminal: io::stdout().is_terminal() }
     }
 
+    /// Whether the keys of a table are printed otherwise than those of other keyspaces.
+    pub fn needs_schema(is_json: bool) -> bool {
+        is_json || io::stdout().is_terminal()
+    }
+
     pub fn object(&self, key: &[u8], sort: &[u8]) -> Map<String, Value> {
         let mut object = key_object(key, sort);
         insert_number(&mut object, self.numbers.sort_number(sort));
         object
     }
 
-    pub fn sort_text(&self, sort: &Bytes) -> String {
-        if self.is_terminal { escape(&self.numbers.shown(sort)) } else { escape(sort) }
+    /// For a line of text. It is not escaped yet.
+    pub fn sort(&self, sort: &Bytes) -> Bytes {
+        if self.is_terminal { self.numbers.shown(sort) } else { sort.clone() }
     }
 }

@@ -71,6 +71,8 @@ pub struct Batch {
     pub rows: Vec<(Location, Row)>,
     /// The rows that were skipped, each with what is wrong.
     pub bad: Vec<(Location, Invalid)>,
+    /// What the user should know about the header.
+    pub note: Option<String>,
     /// The checkpoint that is valid when all rows of the batch are acknowledged.
     pub point: LoadPoint,
     /// See [`Text::expansion`]. The size of the file times this is about the last offset.
@@ -104,7 +106,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The options for a load into a DynamoDB table. Without `dynamodb` and `key_field`, the rows may also be those of a dump.
+    /// The options for a load into a DynamoDB table. Without `dynamodb`, the rows may also be those of a dump.
     pub fn for_table(mut self, schema: Schema) -> Result<Options, &'static str> {
         let key_field = Some(schema.key.partition.name.clone());
         let sort_field = schema.key.sort.as_ref().map(|sort| sort.name.clone());
@@ -143,12 +145,9 @@ impl Options {
         if self.dynamodb {
             return self.row_of_item(&dynamodb::from_json(json)?);
         }
-        let Some(table) = &self.table else {
-            return self.refine(rows::parse(json, self.key_field.as_deref())?);
-        };
-        match rows::parse(json, None) {
-            Ok(row) if self.key_field.is_none() && plain::is_dumped(&row, table) => Ok(row),
-            _ => plain::of_json(json, table),
+        match &self.table {
+            Some(table) => plain::of_json(json, table),
+            None => self.refine(rows::parse(json, self.key_field.as_deref())?),
         }
     }
 
@@ -156,13 +155,10 @@ impl Options {
         let key_field = self.key_field.as_deref();
         match (&self.table, self.dynamodb) {
             (None, false) => self.refine(rows::from_cells(cells, key_field)?),
-            (Some(table), false) => match rows::from_cells(cells.clone(), None) {
-                Ok(row) if key_field.is_none() && plain::is_dumped(&row, table) => Ok(row),
-                _ => plain::of_cells(cells, table),
-            },
+            (Some(table), false) => plain::of_cells(&cells, table),
             (Some(_), true) if !console::has_types(&cells, key_field) => {
                 let problem = "has no types, so a table would get strings in place of numbers; load an export, or the output of \
-                               `aws dynamodb scan`. For plain CSV, leave out --dynamodb";
+                               `aws dynamodb scan`. For CSV from elsewhere, leave out --dynamodb";
                 Err(Invalid::new("header", problem))
             }
             (_, true) => self.row_of_item(&console::item(cells, key_field, self.sort_field.as_deref())?),
@@ -367,7 +363,14 @@ impl Reader {
                 parsed
             }
             (Record::Cells(cells), Format::Table(table)) => {
-                table.named(&cells).and_then(|cells| self.options.row_of_cells(cells))
+                let cells = table.named(&cells);
+                if let (Ok(cells), Some(schema)) = (&cells, &self.options.table)
+                    && self.point.rows == 0
+                    && !self.options.dynamodb
+                {
+                    batch.note = plain::note_on_strings(cells, schema);
+                }
+                cells.and_then(|cells| self.options.row_of_cells(cells))
             }
             (Record::Filler | Record::Json | Record::Cells(_), _) => return Ok(Some(self.text.record.len())),
         };

@@ -177,7 +177,7 @@ fn write_page(
             continue;
         }
         let key = escape(&entry.key);
-        let sort = keys.sort_text(&entry.sort);
+        let sort = escape(&keys.sort(&entry.sort));
         for sibling in &entry.siblings {
             writeln!(out, "{key}\t{sort}\t{}", value_text(sibling))?;
         }

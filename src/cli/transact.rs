@@ -18,7 +18,7 @@ use self::action::Action;
 use super::client::Kv;
 use super::global::Global;
 use super::input::Text;
-use super::number_keys;
+use super::number_keys::{self, KeyFormat};
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{key_object, millis, show_key, siblings_json, value_text};
 use super::script::take_command;
@@ -177,7 +177,7 @@ impl TransactArgs {
 
     async fn send(&self, global: &Global, Actions { writes, gets, .. }: &Actions) -> CliResult {
         if !gets.is_empty() {
-            return read(global, &with_stored_keys(global, gets.clone()).await?).await;
+            return read(global, gets.clone()).await;
         }
         if writes.is_empty() {
             return Err(CliError::usage("there is no action in the arguments or on stdin"));
@@ -188,20 +188,24 @@ impl TransactArgs {
     }
 }
 
-async fn with_stored_keys(
+/// Gives the keys of tables their stored form, and returns how each key is printed.
+async fn use_stored_keys(
     global: &Global,
-    mut gets: Vec<proto::TransactKey>,
-) -> Result<Vec<proto::TransactKey>, CliError> {
+    gets: &mut [proto::TransactKey],
+) -> Result<Vec<KeyFormat>, CliError> {
+    let mut keyspaces = Vec::new();
     if gets.iter().any(|get| NumberKeys::may_apply(&get.key, &get.sort)) {
-        let keyspaces = number_keys::known_keyspaces(&global.client()?).await?;
-        for get in &mut gets {
-            let name = if get.keyspace.is_empty() { global.keyspace() } else { &get.keyspace };
-            let numbers = number_keys::among(&keyspaces, name);
-            get.key = numbers.partition_key(&get.key);
-            get.sort = number_keys::sort_key(numbers, &get.sort);
-        }
+        keyspaces = number_keys::known_keyspaces(&global.client()?).await?;
     }
-    Ok(gets)
+    let mut formats = Vec::new();
+    for get in gets {
+        let name = if get.keyspace.is_empty() { global.keyspace() } else { &get.keyspace };
+        let numbers = number_keys::among(&keyspaces, name);
+        get.key = numbers.partition_key(&get.key);
+        get.sort = number_keys::sort_key(numbers, &get.sort);
+        formats.push(KeyFormat::new(numbers));
+    }
+    Ok(formats)
 }
 
 async fn write(
@@ -274,27 +278,28 @@ fn result_json(action: &proto::TransactAction, result: &proto::TransactResult, h
     object.into()
 }
 
-async fn read(global: &Global, keys: &[proto::TransactKey]) -> CliResult {
+async fn read(global: &Global, mut keys: Vec<proto::TransactKey>) -> CliResult {
+    let formats = use_stored_keys(global, &mut keys).await?;
     let send = |mut kv: Kv| {
         let request = proto::TransactGetRequest {
             keyspace: global.keyspace().to_owned(),
-            keys: keys.to_vec(),
+            keys: keys.clone(),
             timeout_ms: millis(global.timeout()),
         };
         async move { kv.transact_get(request).await }
     };
     let answer = global.client()?.call_kv(Op::Read, send).await?;
     let mut results = Vec::new();
-    for (key, value) in keys.iter().zip(answer.values) {
+    for ((key, format), value) in keys.iter().zip(formats).zip(answer.values) {
         if global.json() {
-            let mut object = key_object(&key.key, &key.sort);
+            let mut object = format.object(&key.key, &key.sort);
             let current = value.current.map(|current| siblings_json(&[current])[0].take());
             object.insert("current".into(), current.into());
             results.push(object);
         } else {
             // No escaped value can equal this placeholder.
             let text = value.current.as_ref().map_or_else(|| "\\(absent)".to_owned(), value_text);
-            print_row(&key.key, &key.sort, &text)?;
+            print_row(&key.key, &format.sort(&key.sort), &text)?;
         }
     }
     if global.json() {

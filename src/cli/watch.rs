@@ -135,7 +135,7 @@ impl WatchArgs {
         let watch = global.client()?.routed()?.watch_raw(request);
         let mut watch = if self.until_mark { watch } else { watch.give_up_after(TELL_AFTER) };
         let mut is_patient = false;
-        let mut knows_keys = false;
+        let mut needs_schema = KeyFormat::needs_schema(global.json());
         let mut outage = Outage::default();
         // The code of the error that the user was last told.
         let mut stalled = None;
@@ -158,9 +158,14 @@ impl WatchArgs {
                 }
             };
             // The schema is asked for only now, because the watch itself decides how long to wait for a cluster that is down.
-            if !knows_keys {
-                lines.keys = KeyFormat::new(number_keys::ask(&global.client()?, global.keyspace()).await?);
-                knows_keys = true;
+            if needs_schema {
+                needs_schema = false;
+                match number_keys::ask(&global.client()?, global.keyspace()).await {
+                    Ok(numbers) => lines.keys = KeyFormat::new(numbers),
+                    Err(error) => {
+                        note(format!("quoral: {error}; the keys of a table are shown as they are stored"))
+                    }
+                }
             }
             is_patient = !self.until_mark;
             outage = Outage::default();

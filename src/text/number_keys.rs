@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! 1. A stored form always names the item that is stored under it. If it can also be read as another number, a remark says so.
-//! 2. What [`NumberKeys::shown`] writes names the same item when it is typed.
+//! 2. What [`NumberKeys::sort_number`] writes names the same item when it is typed.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ pub struct NamedKey {
     pub typed: Key,
     /// For requests.
     pub stored: Key,
-    pub sort_number: Option<Number>,
+    pub sort_number: Option<String>,
     /// What the user must be told, because the sort key may not mean what was meant.
     pub remark: Option<String>,
 }
@@ -104,17 +104,21 @@ impl NumberKeys {
         Ok(NamedKey { typed, stored, sort_number, remark })
     }
 
-    pub fn sort_number(self, stored: &[u8]) -> Option<Number> {
-        if self.sort { stored_number(stored) } else { None }
-    }
-
-    /// A stored sort key for people. A number that looks like a stored form gets `.0`, which no stored form has.
-    pub fn shown(self, stored: &Bytes) -> Bytes {
-        let Some(number) = self.sort_number(stored) else { return stored.clone() };
+    /// The number of a stored sort key. One that looks like a stored form gets `.0`, which no stored form has.
+    pub fn sort_number(self, stored: &[u8]) -> Option<String> {
+        if !self.sort {
+            return None;
+        }
+        let number = stored_number(stored)?;
         let mut text = number.to_string();
         if stored_number(text.as_bytes()).is_some_and(|other| other != number) {
             text += ".0";
         }
-        text.into()
+        Some(text)
+    }
+
+    /// A stored sort key for people.
+    pub fn shown(self, stored: &Bytes) -> Bytes {
+        self.sort_number(stored).map_or_else(|| stored.clone(), Bytes::from)
     }
 }

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import copy
 import datetime
 import hashlib
 import http.client
@@ -288,3 +289,13 @@ def test_a_request_without_tls_gets_advice_for_sdks(secure):
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", secure.ports[0], timeout=60)) as connection:
         connection.request("POST", "/", "{}", headers_of("ListTables"))
         assert "AWS_CA_BUNDLE" in json.load(connection.getresponse())["message"]
+
+
+def test_a_user_with_a_narrow_right_names_a_key_by_its_number(secure, admin_keys, tmp_path):
+    table = Table([secure.client(keys=admin_keys)]).create({"pk": "S", "sk": "N"})
+    table.put(pk="ada", sk=9)
+    (tmp_path / "token").write_text(secure.quoral("user", "add", "narrow", "--read", f"{table.name}:ada"))
+    (tmp_path / "token").chmod(0o600)
+    narrow = copy.copy(secure)
+    narrow.token_file = tmp_path / "token"
+    assert '"N":"9"' in narrow.quoral("get", "ada", "--sort", "9", "--keyspace", table.name)

@@ -62,10 +62,10 @@ def test_any_plain_json_becomes_the_item_that_an_sdk_would_write(cluster, table)
 
 
 def test_cells_get_their_types_from_the_schema_and_the_header(cluster, orders):
-    text = f"PK;sk;zip;price (N);Ends\r\n007;{LONG};01234;2.50;9999999999\r\n007;-1;;;\r\n"
-    cluster.quoral(*load(orders), stdin=text)
+    text = f"PK;sk;zip;price (N);ends;G\r\n007;{LONG};01234;2.50;9999999999;\r\n007;-1;;;;1\r\n"
+    assert "become strings: zip, G." in cluster.run(*load(orders), stdin=text).stderr
     assert orders.items() == [
-        {"pk": "007", "sk": -1},
+        {"pk": "007", "sk": -1, "G": "1"},
         {"pk": "007", "sk": Decimal(LONG), "zip": "01234", "price": Decimal("2.5"), "ends": 9999999999},
     ]
 
@@ -81,6 +81,8 @@ def test_a_bad_row_names_its_cause_and_stores_nothing(cluster, orders):
         ('{"pk": "a", "sk": 1, "n": ' + "[" * 100_000 + "]" * 100_000 + "}", "n: is nested deeper"),
         (json.dumps({"pk": "a", "sk": 1, "text": "x" * 500_000}), "size"),
         ("pk,sk\na,1.23457E+11", "rounded"),
+        ("pk,sk,price (N)\na,1,1.23457E+11", "rounded"),
+        ('pk,sk,tags\na,1,"[{""S"":""a""}]"', "`tags (L)`"),
         ("pk,sk,ends\na,1,2027-01-01", "ends: is"),
         ("pk,sk (S)\na,1", "Type mismatch"),
         ("id,sk\na,1", 'the column "pk"'),
@@ -114,7 +116,8 @@ def test_a_table_whose_key_is_named_key_takes_plain_rows_and_its_dump(cluster, c
         BillingMode="PAY_PER_REQUEST",
     )
     cluster.quoral(*load(table), stdin='{"key": "a", "value": 1}')
-    cluster.quoral(*load(table), stdin=cluster.quoral("dump", "--keyspace", table.name))
+    for options in ([], ["--key-field", "key"]):
+        cluster.quoral(*load(table, *options), stdin=cluster.quoral("dump", "--keyspace", table.name))
     assert table.items() == [{"key": "a", "value": 1}]
 
 
@@ -137,7 +140,8 @@ def test_a_number_names_its_item(cluster, numbered):
         assert ("write 150019.0" in ended.stderr) == (sort == "150019")
     assert run("scan", "-1", "--start", "-5", "--end", "10", "--count").stdout == "2\n"
     assert "--start and --end" in run("scan", "-1", "--prefix", "1").stderr
-    assert '"N":"9"' in run("transact", "get -1 --sort 9").stdout
+    (result,) = json.loads(run("transact", "get -1 --sort 150019.0", "-o", "json").stdout)["results"]
+    assert result["current"] and result["sort_number"] == "150019.0"
     assert run("inspect", "record", "-1", "--sort", "9").returncode == 0
     found = page_data(cluster, f"key?keyspace={numbered.name}&key=-1&sort=9")
     assert any(replica["version"] != "none" for replica in found["replicas"]) and found["remark"] is None

@@ -94,6 +94,15 @@ fn of_type(kind: &str, cell: &str) -> Option<Typed> {
     })
 }
 
+/// The type of a cell that is a list or a map of typed values, as the console writes them.
+pub fn container_type(cell: &str) -> Option<&'static str> {
+    match cell.as_bytes().first()? {
+        b'[' if !json::<Vec<Typed>>(cell)?.is_empty() => Some("L"),
+        b'{' if !json::<Item>(cell)?.is_empty() => Some("M"),
+        _ => None,
+    }
+}
+
 /// A string with a quote in it has been quoted twice, so it can't be mistaken for a list, a map or a set.
 fn without_type(cell: &str) -> Typed {
     let value = match cell.as_bytes()[0] {

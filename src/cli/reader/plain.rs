@@ -1,4 +1,4 @@
-//! Turns a row of plain JSON or CSV into an item of a DynamoDB table.
+//! Turns a row of plain JSON or CSV into an item of a DynamoDB table. A row of a dump stays as it is.
 //!
 //! The schema gives the types of the key attributes and of the TTL attribute. Other values keep the types that JSON has. Other cells are
 //! strings, as in Amazon's import, unless their column has a type, as in `price (N)`. A guess would turn the postcode `01234` into 1234.
@@ -25,7 +25,7 @@ use crate::types::error::Invalid;
 const NAMES_SHOWN: usize = 20;
 
 /// Whether a row that has the fields of a dump comes from one. That is in doubt only if the table's key is named like such a field.
-pub fn is_dumped(row: &Row, table: &Table) -> bool {
+fn is_dumped(row: &Row, table: &Table) -> bool {
     rows::field_named(&table.key.partition.name).is_err() || is_item(row)
 }
 
@@ -35,13 +35,43 @@ pub fn is_item(row: &Row) -> bool {
 }
 
 pub fn of_json(json: &[u8], table: &Table) -> Result<Row, Invalid> {
+    if let Ok(row) = rows::parse(json, None)
+        && is_dumped(&row, table)
+    {
+        return Ok(row);
+    }
     let json = rows::json_text(json)?;
     let fields = rows::fields_of(json)?;
     row(&fields, table).map_err(|problem| other_form(json, &fields, table).unwrap_or(problem))
 }
 
-pub fn of_cells(cells: Vec<(String, &str)>, table: &Table) -> Result<Row, Invalid> {
-    row(&Vec::from_iter(cells.into_iter().map(|(name, cell)| (name, Given::Cell(cell)))), table)
+pub fn of_cells(cells: &[(String, &str)], table: &Table) -> Result<Row, Invalid> {
+    dumped_cells(cells, table).map_or_else(|| row(&fields_of_cells(cells), table), Ok)
+}
+
+fn dumped_cells(cells: &[(String, &str)], table: &Table) -> Option<Row> {
+    rows::from_cells(cells.to_vec(), None).ok().filter(|row| is_dumped(row, table))
+}
+
+fn fields_of_cells<'a>(cells: &[(String, &'a str)]) -> Vec<(String, Given<'a>)> {
+    cells.iter().map(|(name, cell)| (name.clone(), Given::Cell(cell))).collect()
+}
+
+/// Names the columns that have no type. Otherwise a user would learn of them only when an `ADD` fails.
+pub fn note_on_strings(cells: &[(String, &str)], table: &Table) -> Option<String> {
+    let fields = fields_of_cells(cells);
+    let declared = declared_types(table);
+    let mut untyped = attributes(&fields, table, &declared);
+    untyped.retain(|column| column.header_type.is_none() && !declared.contains_key(column.name));
+    if untyped.is_empty() || dumped_cells(cells, table).is_some() {
+        return None;
+    }
+    let names =
+        Vec::from_iter(untyped.iter().take(NAMES_SHOWN).map(|column| excerpt(column.name.as_bytes())));
+    Some(format!(
+        "columns without a type become strings: {}. The header can give types, as in `price (N)` or `paid (BOOL)`",
+        names.join(", ")
+    ))
 }
 
 /// Explains a refused row that is typed JSON, or that has the rows in one of its fields.
@@ -107,11 +137,11 @@ fn declared_types(table: &Table) -> BTreeMap<&str, ScalarType> {
     ttl.chain(keys).collect()
 }
 
-/// A key of the table, and any column that the schema names, may be written in another letter case if no field has the exact name.
+/// A key of the table may be written in another letter case, because the row would be refused otherwise. Other names stay as they are.
 fn attributes<'a>(
     fields: &'a [(String, Given<'a>)],
-    table: &Table,
-    declared: &BTreeMap<&'a str, ScalarType>,
+    table: &'a Table,
+    declared: &BTreeMap<&str, ScalarType>,
 ) -> Vec<Attribute<'a>> {
     let mut attributes = Vec::new();
     for (name, given) in fields {
@@ -121,14 +151,12 @@ fn attributes<'a>(
             _ => Attribute { name, header_type: None, given: *given },
         });
     }
-    for wanted in declared.keys().copied() {
+    for wanted in table.key.names() {
         if attributes.iter().any(|attribute| attribute.name == wanted) {
             continue;
         }
-        let is_key = table.key.names().any(|key| key == wanted);
-        for Attribute { name, given, .. } in &mut attributes {
-            let may_differ = is_key || matches!(given, Given::Cell(_));
-            if may_differ && is_named(name, wanted) && !declared.contains_key(*name) {
+        for Attribute { name, .. } in &mut attributes {
+            if is_named(name, wanted) && !declared.contains_key(*name) {
                 *name = wanted;
             }
         }
@@ -142,7 +170,9 @@ impl Attribute<'_> {
         let field = excerpt(self.name.as_bytes());
         let typed = match (self.given, self.header_type, declared) {
             (Given::Cell(""), _, _) | (Given::Json("null"), _, Some(_)) => return Ok(None),
-            (Given::Cell(cell), _, Some(_)) if console::is_rounded(cell) => {
+            (Given::Cell(cell), _, Some(_)) | (Given::Cell(cell), Some("N"), _)
+                if console::is_rounded(cell) =>
+            {
                 let problem = "which a spreadsheet has rounded; save the column with all its digits";
                 return Err(Invalid::new(field, format!("is {cell}, {problem}")));
             }
@@ -150,7 +180,15 @@ impl Attribute<'_> {
                 table_row::typed(&console::typed_cell(&field, kind, cell)?).to_string()
             }
             (given, _, Some(kind)) => scalar(&field, kind, &given.text(&field)?)?,
-            (Given::Cell(cell), None, None) => json!({ "S": cell }).to_string(),
+            (Given::Cell(cell), None, None) => {
+                if let Some(kind) = console::container_type(cell) {
+                    let problem = format!(
+                        "has typed JSON, as in a download from the AWS console; name the column `{field} ({kind})`, or `{field} (S)` to keep the text"
+                    );
+                    return Err(Invalid::new(field, problem));
+                }
+                json!({ "S": cell }).to_string()
+            }
             (Given::Json(json), _, None) => {
                 typed_json(json, 0).map_err(|why| Invalid::new(field, why.to_string()))?
             }

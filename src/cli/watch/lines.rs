@@ -71,7 +71,7 @@ impl Lines {
             write_json(out, &object)?;
         } else {
             let kind = if change.siblings.is_empty() { "del" } else { "put" };
-            write!(out, "{kind}\t{}\t{}", escape(&change.key), self.keys.sort_text(&change.sort))?;
+            write!(out, "{kind}\t{}\t{}", escape(&change.key), escape(&self.keys.sort(&change.sort)))?;
             for sibling in &change.siblings {
                 write!(out, "\t{}", value_text(sibling))?;
                 // No value begins with `\(expires `, so this field can't be taken for a sibling.

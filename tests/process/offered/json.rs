@@ -234,6 +234,7 @@ impl Observer {
         for verb in ["get", "explain", "inspect record"] {
             self.json(verb, "a --sort 9 --keyspace Orders");
         }
+        self.json("transact", "'get a --sort 9' --keyspace Orders");
         self.json("scan", "--keyspace Orders");
         self.json("watch", "--keyspace Orders --from start --until-mark");
     }

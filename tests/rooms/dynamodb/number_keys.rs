@@ -24,7 +24,7 @@ proptest! {
     ) {
         let number: Number = text.parse().expect("a number");
         let stored = sort_key(&Scalar::Number(number));
-        prop_assert_eq!(numbers().sort_number(&stored), Some(number));
+        prop_assert_eq!(numbers().sort_number(&stored).map(|shown| shown.parse()), Some(Ok(number)));
         prop_assert_eq!(numbers().sort_key(&stored).0, stored.clone());
         prop_assert_eq!(numbers().sort_key(&numbers().shown(&stored)), (stored.clone(), None));
         let (found, remark) = numbers().sort_key(&Bytes::from(text));
