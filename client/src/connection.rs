@@ -100,7 +100,7 @@ impl Connection {
     /// The error for each request, if the other end has answered in another protocol. HTTP/2 begins with a zero.
     pub fn wrong_port(&self, address: &str) -> Option<Error> {
         let protocol = match self.state.first_byte.get()? {
-            b'H' => "HTTP/1, like a node's HTTP and DynamoDB ports",
+            b'H' => "HTTP/1, like a node's HTTP and DynamoDB ports or a proxy without a node",
             b'-' => "the Redis protocol",
             _ => return None,
         };

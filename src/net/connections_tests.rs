@@ -12,7 +12,7 @@ async fn open(connect: &mpsc::Sender<DuplexStream>) -> DuplexStream {
 }
 
 fn refused(metrics: &ProcessMetrics) -> u64 {
-    metrics.connections_refused.get_or_create(&PortLabels { port: Port::Client }).get()
+    metrics.connections_refused.get_or_create(&PortLabels { port: Port::Http }).get()
 }
 
 /// Reads from a connection until it ends, as a server does.
@@ -46,7 +46,7 @@ async fn the_oldest_connection_on_trial_gives_way() {
         ends[end].write_all(&[7]).await.expect("it is open");
         assert_eq!(served.await.expect("it ended").expect("a byte"), 7);
     }
-    let open = metrics.connections.get_or_create(&PortLabels { port: Port::Client }).get();
+    let open = metrics.connections.get_or_create(&PortLabels { port: Port::Http }).get();
     assert_eq!(open, 0, "each permit is given back");
 }
 

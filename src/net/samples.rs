@@ -23,8 +23,8 @@ impl Listener for Pipes {
     }
 }
 
-/// A port with `limit` permits, and a channel to which the test sends new connections.
+/// An HTTP port with `limit` permits, and a channel to which the test sends new connections.
 pub fn port(limit: usize, metrics: &ProcessMetrics) -> (mpsc::Sender<DuplexStream>, BoundedListener) {
     let (connect, pipes) = mpsc::channel(64);
-    (connect, BoundedListener::new(Box::new(Pipes(pipes)), Port::Client, limit, metrics))
+    (connect, BoundedListener::new(Box::new(Pipes(pipes)), Port::Http, limit, metrics))
 }

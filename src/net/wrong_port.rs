@@ -9,7 +9,7 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 
 use super::transport::{Connection, Stream};
@@ -122,16 +122,13 @@ async fn refuse(stream: &mut BufReader<Box<dyn Stream>>, visitor: Visitor, port:
 
 /// Libraries for Redis ignore the errors of their first commands, such as CLIENT SETINFO. So each command gets the error.
 async fn refuse_commands(stream: &mut BufReader<Box<dyn Stream>>, error: &str) -> io::Result<()> {
-    loop {
-        let arrived = stream.fill_buf().await?;
-        if arrived.is_empty() {
-            return Ok(());
+    let mut line = Vec::new();
+    while (&mut *stream).take(FIRST_LINE_BYTES as u64).read_until(b'\n', &mut line).await? > 0 {
+        if Visitor::of(&line) == Some(Visitor::Redis) {
+            stream.write_all(error.as_bytes()).await?;
+            stream.flush().await?;
         }
-        let lines = arrived.split(|byte| *byte == b'\n');
-        let commands = lines.filter(|line| Visitor::of(line) == Some(Visitor::Redis)).count();
-        let length = arrived.len();
-        stream.consume(length);
-        stream.write_all(error.repeat(commands).as_bytes()).await?;
-        stream.flush().await?;
+        line.clear();
     }
+    Ok(())
 }

@@ -60,9 +60,10 @@ fn each_kind_of_client_is_told_of_a_wrong_port() {
         assert!(text.contains("`listen.http`"), "{text}");
     }
     for port in [client, peer, http, dynamodb] {
-        let commands = [encode(&[b"CLIENT", b"SETNAME", b"a"]), encode(&[b"PING"])].concat();
+        // Some of these commands are split between two reads of the node.
+        let commands = encode(&[b"HELLO"]).repeat(256);
         let mut replies = BufReader::new(send(port, &commands)).lines();
-        for _ in 0..2 {
+        for _ in 0..256 {
             let reply = replies.next().expect("a reply").expect("text");
             assert!(reply.starts_with("-ERR wrong port") && reply.contains("`redis.listen`"), "{reply}");
         }
