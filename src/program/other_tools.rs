@@ -9,7 +9,7 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
 /// The words of other tools, separated by spaces, and the tip for them.
-const VERBS: [(&str, &str); 27] = [
+const VERBS: [(&str, &str); 28] = [
     (
         "set mset setex psetex insert update upsert write",
         "`quoral put KEY VALUE` stores a value, and --ttl lets it expire",
@@ -44,9 +44,10 @@ const VERBS: [(&str, &str); 27] = [
         "create alter",
         "`quoral keyspace create NAME` makes a keyspace, `quoral keyspace update NAME` changes it, and `quoral index create` makes an index",
     ),
+    ("drop delete-table", "`quoral keyspace drop NAME` deletes a keyspace or a table with all its keys"),
     (
-        "drop delete-table truncate flushdb flushall",
-        "`quoral keyspace drop NAME` deletes a keyspace or a table with all its keys",
+        "truncate flushdb flushall",
+        "no single command empties a keyspace or a table: see \"To empty\" in docs/reference.md",
     ),
     (
         "dynamodb create-table update-table put-item update-item delete-item batch-write-item execute-statement",

@@ -83,6 +83,7 @@ fn the_words_of_other_tools_lead_to_ours() {
         ("decommission", "`quoral cluster leave NODE`"),
         ("tables;", "`quoral keyspace list`"),
         ("create-table --table-name t", "`aws dynamodb --endpoint-url URL`"),
+        ("flushdb", "docs/reference.md"),
         ("help select", "`quoral scan`"),
         ("keyspace ls", "`quoral keyspace list`"),
         ("keyspace delete x", "`quoral keyspace drop`"),
