@@ -142,7 +142,7 @@ impl Coordinator {
                 Plan { index: index.clone(), bounds, range, reverse, limit, row_bytes, map, needs, reply_at };
             let list = |node| self.list_on(node, map, entries.clone(), deadline);
             let get = |key| self.get_candidate(&request, permit, key, deadline);
-            let (ahead, failure) = match self.drive(Query::new(plan), list, get).await {
+            let (ahead, mut failure) = match self.drive(Query::new(plan), list, get).await {
                 Ok(QueryPage { rows, cursor }) => {
                     self.metrics.indexes.rows.inc_by(rows.len() as u64);
                     return Ok(QueryPage {
@@ -162,6 +162,9 @@ impl Coordinator {
                 if tokio::time::timeout(self.left(deadline) / 2, newer).await == Ok(true) {
                     continue;
                 }
+            }
+            for refusal in &mut failure.refusals {
+                refusal.name = route.map.name_of(refusal.node);
             }
             return Err(Failure { layout_version: route.map.layout.version, ..failure });
         }
