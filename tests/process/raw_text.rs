@@ -61,10 +61,9 @@ fn no_control_character_reaches_a_log_or_a_terminal() {
         assert!(node.ended(READY_WITHIN).is_some());
 
         // The error that ends a node names its data directory.
-        let name = NASTY.split('\n').next().expect("a line");
-        std::fs::write(node.dir.join(name), "no directory").expect("a file");
+        std::fs::write(node.dir.join(NASTY), "no directory").expect("a file");
         let config = std::fs::read_to_string(&node.config).expect("written");
-        std::fs::write(&node.config, config.replace("\"data\"", &json!(name).to_string())).expect("written");
+        std::fs::write(&node.config, config.replace("\"data\"", &json!(NASTY).to_string())).expect("written");
         node.start();
         assert!(node.ended(READY_WITHIN).is_some());
 

@@ -65,7 +65,10 @@ impl Logger {
     pub fn finish(&self, error: Option<&str>) {
         self.summarize();
         match (error, self.format) {
-            (Some(error), LogFormat::Text) => self.send(Priority::Error, format!("quoral: {error}")),
+            // Further lines are indented, so that none of them looks like an event.
+            (Some(error), LogFormat::Text) => {
+                self.send(Priority::Error, format!("quoral: {}", error.replace('\n', "\n  ")))
+            }
             (Some(error), LogFormat::Json) => self.send(Priority::Error, json_error(error)),
             (None, _) => {}
         }
