@@ -98,6 +98,16 @@ def test_each_attribute_must_be_valid_as_a_key(table, bad):
             table.update_item(Key=typed(pk="new"), UpdateExpression=f"SET {name} = {operand}", **values(v=value))
 
 
+def test_a_page_can_end_at_the_largest_key(clients):
+    partition, sort = [[letter * 255 for letter in letters] for letters in ("abcd", "efgh")]
+    types = dict.fromkeys(["pk", "sk", *partition, *sort], "S")
+    table = Table(clients).create(types, GlobalSecondaryIndexes=[wide_index("wide", partition, sort)])
+    largest = dict.fromkeys(["pk", *partition], "x" * 2048) | dict.fromkeys(sort, "x" * 1024)
+    items = [largest | {"sk": digit * 1024} for digit in "12"]
+    table.write_batches(items)
+    assert table.items(IndexName="wide", Limit=1) == items
+
+
 def test_the_index_is_added_later_and_restored(cluster, clients, tmp_path):
     table = Table(clients).create()
     table.write_batches(ITEMS + OTHERS)

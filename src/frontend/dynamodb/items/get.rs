@@ -8,7 +8,7 @@ use crate::api::GetRequest;
 use crate::api::valid::Valid;
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::limits::{HASH_KEY_BYTES, KEY_NAME_BYTES};
+use crate::dynamodb::limits::{HASH_KEY_BYTES, KEY_ATTRIBUTES, KEY_NAME_BYTES, RANGE_KEY_BYTES};
 use crate::dynamodb::table::Table;
 use crate::dynamodb::value::Item;
 use crate::frontend::dynamodb::answer::{Answer, CapacityDetail, read_units};
@@ -19,8 +19,8 @@ use crate::frontend::dynamodb::fields::{Field, Fields};
 use crate::frontend::dynamodb::shape::Shape;
 use crate::types::limits::TIMEOUT_DEFAULT;
 
-/// The start key of an index has four attributes, and no key has more.
-const KEY_BYTES: usize = 4 * (KEY_NAME_BYTES + HASH_KEY_BYTES);
+/// The largest key is the start key of a global index, which has all attributes of that index's key and of the table's.
+const KEY_BYTES: usize = (KEY_ATTRIBUTES + 1) * (2 * KEY_NAME_BYTES + HASH_KEY_BYTES + RANGE_KEY_BYTES);
 
 pub struct GetItem {
     table: String,
