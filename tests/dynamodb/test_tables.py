@@ -45,6 +45,11 @@ def test_the_size_of_an_index_is_that_of_the_items_and_attributes_that_it_has(cl
     keys, whole, empty = wait_until(counted)
     assert empty == 0 and 0 < keys < 100 and whole > 1000
 
+    updates = [{"Create": index("added", "h")}]
+    answer = table.update_table(AttributeDefinitions=definitions(h="S"), GlobalSecondaryIndexUpdates=updates)
+    added = answer["TableDescription"]["GlobalSecondaryIndexes"][-1]
+    assert added["IndexStatus"] == "ACTIVE" or added["ItemCount"] == 0
+
 
 def test_a_stream_and_recovery_can_be_switched_off(clients):
     table = Table(clients).create(StreamSpecification={"StreamEnabled": False})

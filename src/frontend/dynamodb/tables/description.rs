@@ -115,8 +115,9 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> 
 
 fn of_index(index: &TableIndex, table_arn: &str, state: &State) -> Value {
     let is_building = state.building.contains(&index.name);
-    // Without a sample, the best guess is that the index has all items.
-    let size = state.index_sizes.get(&index.name).unwrap_or(&state.size);
+    // Without a sample, the best guess is that a complete index has all items.
+    let sampled = state.index_sizes.get(&index.name).copied();
+    let size = if is_building { KeyspaceSize::default() } else { sampled.unwrap_or(state.size) };
     let projection = match &index.projected {
         None => json!({ "ProjectionType": "ALL" }),
         Some(others) if others.is_empty() => json!({ "ProjectionType": "KEYS_ONLY" }),
