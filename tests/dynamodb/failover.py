@@ -25,7 +25,7 @@ CLIENTS = 24
 #: Half of the clients share the first counter, so it is too busy to keep its receipts. Each other client has its own.
 COUNTERS = ["shared"] * (CLIENTS // 2) + [f"own-{number}" for number in range(CLIENTS // 2)]
 #: A client then takes a new connection, so that a node which has come back gets clients again.
-CALLS_PER_CONNECTION = 20
+CALLS_PER_CONNECTION = 10
 BALANCER_PORT = 8000
 #: Each node runs in a group of its own, by which the firewall knows its connections.
 FIRST_GROUP = 4240
