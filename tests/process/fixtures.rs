@@ -66,13 +66,14 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" | "transactions" => &[],
+        "index" | "dynamodb" | "extended" | "transactions" => &[],
         _ => &[3],
     };
     let each_from = match kind {
         "index" => 8,
         "dynamodb" => 12,
         "transactions" => 13,
+        "extended" => 14,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
