@@ -159,7 +159,7 @@ pub struct CreateArgs {
     feed: bool,
     /// Create an empty DynamoDB table with the schema of this one.
     ///
-    /// It gets the same keys, indexes, TTL, tags, deletion protection, n and feed. Rights and the audit setting are not copied.
+    /// It gets the same keys, indexes, TTL, tags, n and feed. Rights, the audit setting and deletion protection are not copied.
     #[arg(long, value_name = "TABLE", conflicts_with_all = ["conflicts", "r", "w", "sloppy", "ttl"])]
     like: Option<String>,
 }
@@ -232,7 +232,7 @@ fn schema_like(model: &proto::KeyspaceInfo) -> Result<Table, CliError> {
     };
     let hex = format!("{:032x}", rand::random::<u128>());
     let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
-    Ok(Table { id, created_ms: SystemClock::default().wall(), ..table })
+    Ok(Table { id, created_ms: SystemClock::default().wall(), is_protected: false, ..table })
 }
 
 impl UpdateArgs {

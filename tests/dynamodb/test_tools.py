@@ -178,7 +178,10 @@ def test_a_table_is_copied_with_its_schema(cluster, clients, orders):
     clients[0].tag_resource(ResourceArn=original["TableArn"], Tags=[{"Key": "team", "Value": "shop"}])
     orders.put(pk="a", sk=1, g=b"x")
     copy = Table(clients)
+    orders.update_table(DeletionProtectionEnabled=True)
     cluster.quoral("keyspace", "create", copy.name, "--like", orders.name)
+    orders.update_table(DeletionProtectionEnabled=False)
+    assert not copy.describe_table()["Table"]["DeletionProtectionEnabled"]
     assert schema(copy) == schema(orders) and copy.items() == []
     assert copy.describe_table()["Table"]["TableId"] != original["TableId"]
     cluster.quoral(*load(copy), stdin=cluster.quoral("dump", "--keyspace", orders.name))
