@@ -167,6 +167,10 @@ def test_the_rest_of_a_where_is_a_condition(table, verb):
         ("SELECT * FROM $ ORDER BY sk", "Must have WHERE"),
         ("SELECT * FROM $ WHERE pk = 1 ORDER BY n", "part of the primary key"),
         ("SELECT * FROM $ WHERE pk IN [1, 2] ORDER BY sk", "hash key in ORDER BY"),
+        ("SELECT * FROM $ WHERE pk = 1 ORDER BY sk, sk", "twice"),
+        ("SELECT * FROM $ WHERE pk = :pk", "written as ?"),
+        ("SELECT * FROM $.by-n", "hyphen needs double quotes"),
+        ("INSERT INTO $ (pk, sk) VALUES (9, 9)", "takes one item"),
         ("SELECT count(*) FROM $", "function count"),
         ("SELECT a.n, b.n FROM $", "Duplicate identifiers"),
         ("SELECT sk.a FROM $ WHERE pk = 1 AND sk = 1", "must be scalars"),
@@ -308,5 +312,7 @@ def test_a_select_fixes_the_attributes_of_a_longer_index_key_in_their_order(clie
     assert numbers(table, f"{select} b IN [0, 1] AND d > 0 ORDER BY b, c DESC, d DESC", Limit=1) == [11, 9, 15, 13]
     assert numbers(table, f"{select} b = 0 AND c IN [0, 1] AND d < 1 ORDER BY c DESC", Limit=1) == [10, 8]
     assert sorted(numbers(table, f"{select} c = 1 AND d = 1")) == [11, 15]
+    with refused(INVALID, "c must come next"):
+        table.execute(f"{select} b = 0 ORDER BY d")
     with refused(INVALID, "one direction"):
         table.execute(f"{select} b = 0 ORDER BY c, d DESC")

@@ -141,6 +141,10 @@ impl<'a> Parser<'a> {
     pub fn expected(&self, what: &str) -> BadInput {
         match self.peek(0) {
             "" => malformed(format!("Expected {what}, but the statement ends")),
+            ":" => malformed(format!("Expected {what}, but found a colon. A parameter is written as ?")),
+            "-" => {
+                malformed(format!("Expected {what}, but found -. A name with a hyphen needs double quotes"))
+            }
             token => malformed(format!("Expected {what}, but found {}", echo(token))),
         }
     }

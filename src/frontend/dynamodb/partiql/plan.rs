@@ -220,6 +220,20 @@ pub(super) fn check_order<'a>(
     Ok(())
 }
 
+/// `expected` is the key attribute that an `ORDER BY` has skipped. There is none if it names one twice.
+fn out_of_order(expected: Option<&str>, schema: &IndexKey) -> BadInput {
+    match expected {
+        Some(name) if schema.partition.iter().any(|key| key.name == name) => BadInput::new(
+            "Must have hash key in ORDER BY clause when more than one hash key condition specified in WHERE clause.",
+        ),
+        Some(name) => BadInput::new(format!(
+            "ORDER BY clause must name the key attributes in their order, so {} must come next, or have one value in WHERE clause.",
+            echo(name)
+        )),
+        None => BadInput::new("ORDER BY clause names an attribute twice."),
+    }
+}
+
 /// Refuses an order in which the reads can't deliver. Returns whether each query must run backwards.
 fn direction(order: &[Order], schema: &IndexKey, prefixes: &[Item]) -> Result<bool, BadInput> {
     check_order(order, &schema.attributes())?;
@@ -230,11 +244,9 @@ fn direction(order: &[Order], schema: &IndexKey, prefixes: &[Item]) -> Result<bo
     let mut varying = schema.names().filter(|name| !is_constant(name));
     let mut reverse = None;
     for Order { attribute, is_descending } in order.iter().filter(|order| !is_constant(&order.attribute)) {
-        if varying.next() != Some(attribute.as_str()) {
-            return Err(BadInput::new(
-                "Must have hash key in ORDER BY clause when more than one hash key condition specified in WHERE \
-                 clause, and must name the key attributes in their order.",
-            ));
+        let expected = varying.next();
+        if expected != Some(attribute.as_str()) {
+            return Err(out_of_order(expected, schema));
         }
         if first.get(attribute).is_none() && *reverse.get_or_insert(*is_descending) != *is_descending {
             return Err(BadInput::new(

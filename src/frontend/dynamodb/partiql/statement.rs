@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::parser::Parser;
+use super::parser::{Parser, malformed};
 use super::{assignment, clause, literal};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::{BadInput, echo};
@@ -165,6 +165,9 @@ fn written_table(parser: &mut Parser<'_>) -> Result<String, BadInput> {
 
 fn insert(parser: &mut Parser<'_>) -> Result<(String, Write), BadInput> {
     parser.expect("INTO")?;
+    if parser.peek(1) == "(" || parser.peek(1).eq_ignore_ascii_case("VALUES") {
+        return Err(malformed("An INSERT takes one item, as in INSERT INTO Carts VALUE {'id': 'ada'}"));
+    }
     let table = written_table(parser)?;
     parser.expect("VALUE")?;
     let item = literal::item(parser)?;
