@@ -7,6 +7,7 @@
 //! `QUORAL_WRITE_SEEDS=1 cargo test --test rooms fuzz_corpora` writes the seeds into the corpora.
 
 mod frames;
+mod languages;
 mod seeds;
 mod strangers;
 #[path = "../../../fuzz/src/targets/mod.rs"]
