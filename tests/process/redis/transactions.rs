@@ -53,18 +53,32 @@ fn several_keys_change_together_or_not_at_all() {
     assert!(log.contains("redis.databases names \"default\", which is no `cas` keyspace"));
 }
 
-#[test]
-fn a_block_and_a_script_change_a_thousand_keys() {
+fn change_by_block_and_script(count: usize) {
     let cluster = start(1, "");
     let client = &mut Resp::to(&cluster.nodes[0]);
-    let all = keys(1_000);
+    let all = keys(count);
     let sets = Vec::from_iter(all.split(' ').map(|key| format!("SET {key} 1 EX 1000")));
-    assert_eq!(exec(client, &sets.join("; ")), format!("*1000{}", " +OK".repeat(1_000)));
-    client.expect(&format!("WATCH {all}; INCR k999"), "+OK; :2");
+    assert_eq!(exec(client, &sets.join("; ")), format!("*{count}{}", " +OK".repeat(count)));
+    assert_eq!(client.ask(&format!("WATCH {all}; INCR k99")), "+OK; :2");
     assert_eq!(exec(client, &format!("DEL {all}")), "*-1");
     let script =
         "local sum = 0 for _, key in ipairs(KEYS) do sum = sum + redis.call('getdel', key) end return sum";
-    assert_eq!(client.ask(&format!("EVAL \"{script}\" 1000 {all}; DBSIZE")), ":1001; :0");
+    assert_eq!(
+        client.ask(&format!("EVAL \"{script}\" {count} {all}; DBSIZE")),
+        format!(":{}; :0", count + 1)
+    );
+}
+
+#[test]
+fn a_block_and_a_script_change_more_than_a_hundred_keys() {
+    change_by_block_and_script(150);
+}
+
+/// A debug build can miss the deadline for so many keys on a crowded machine. The simulation has them in each run.
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_block_and_a_script_change_a_thousand_keys() {
+    change_by_block_and_script(1_000);
 }
 
 #[test]

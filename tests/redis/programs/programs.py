@@ -46,7 +46,9 @@ def lock(client: redis.Redis) -> None:
 
 def django_sessions_and_cache() -> None:
     backends = {"default": "django.core.cache.backends.redis.RedisCache", "other": "django_redis.cache.RedisCache"}
-    locations = {name: {"BACKEND": backend, "LOCATION": URL} for name, backend in backends.items()}
+    # A block of 1 000 keys may take ten seconds, and redis-py waits only for five.
+    url = f"{URL}?socket_timeout=30"
+    locations = {name: {"BACKEND": backend, "LOCATION": url} for name, backend in backends.items()}
     django.conf.settings.configure(SECRET_KEY="test", CACHES=locations)
     session = SessionStore()
     session["cart"] = ["tea"]
