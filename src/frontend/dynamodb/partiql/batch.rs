@@ -37,7 +37,7 @@ struct Member {
 /// A statement that fits its table.
 enum Job {
     Get { table: KnownTable, options: GetOptions, request: Valid<GetRequest> },
-    Write(Prepared),
+    Write(Box<Prepared>),
 }
 
 struct Done {
@@ -65,7 +65,8 @@ impl Member {
         let table = call.table(&self.statement.table).await?;
         match self.statement.verb {
             Verb::Write(write) => {
-                write.prepare(call, &table, self.item_on_failure, capacity.is_some()).map(Job::Write)
+                let prepared = write.prepare(call, &table, self.item_on_failure, capacity.is_some())?;
+                Ok(Job::Write(Box::new(prepared)))
             }
             Verb::Select(select) => {
                 let Some((key, options)) =
@@ -85,7 +86,7 @@ impl Job {
     fn target(&self) -> (&str, &Key) {
         match self {
             Job::Get { request, .. } => (&request.keyspace, &request.key),
-            Job::Write(Prepared { request, .. }) => (&request.keyspace, &request.key),
+            Job::Write(prepared) => (&prepared.request.keyspace, &prepared.request.key),
         }
     }
 }
