@@ -7,7 +7,8 @@
 //! # Rules
 //!
 //! 1. A hold is due after [`HOLD_PATIENCE`], or at once if its runner has restarted. Its age counts from when this process first saw it,
-//!    so no wrong clock delays the work.
+//!    so no wrong clock delays the work. A runner that answers gets its timeout, up to ten seconds. Otherwise the reads for its
+//!    thousand holds would slow down a transaction that is slow already.
 //! 2. If a runner does not answer, its holds are due at once, up to those from the first second of its silence. A busy cluster is still
 //!    voting on them when the runner is dead. Later holds show that it reaches other replicas, and its slow attempts must not all be banned.
 //! 3. The first home replica that answers ends a due hold. The others try a quarter of a second later, because the first may not list it.
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::{NodeId, Nonce};
-use crate::types::limits::{HOLD_LOOK, HOLD_PATIENCE};
+use crate::types::limits::{HOLD_LOOK, HOLD_PATIENCE, LARGE_TRANSACTION_TIMEOUT};
 use crate::types::time::Mono;
 use crate::version::cas::holder::{AttemptId, Holder, RunBy};
 
@@ -147,15 +148,18 @@ impl SilentRunners {
         presence_of: impl Fn(NodeId) -> Presence,
         is_first: impl FnOnce() -> bool,
     ) -> bool {
-        let left_at = listed.run_by.and_then(|run_by| match presence_of(run_by.node) {
-            Presence::Answers(process) => (process != Some(run_by.process)).then_some(listed.since),
+        let patience_ends = listed.since + HOLD_PATIENCE;
+        let due = listed.run_by.map_or(patience_ends, |run_by| match presence_of(run_by.node) {
+            Presence::Answers(process) if process == Some(run_by.process) => {
+                listed.since + run_by.timeout.clamp(HOLD_PATIENCE, LARGE_TRANSACTION_TIMEOUT)
+            }
+            Presence::Answers(_) => listed.since,
             Presence::Silent => {
                 let noticed = *self.0.entry(run_by.node).or_insert(now);
-                (listed.since < noticed + LATE_VOTES).then_some(listed.since.max(noticed))
+                let is_left = listed.since < noticed + LATE_VOTES;
+                if is_left { noticed.clamp(listed.since, patience_ends) } else { patience_ends }
             }
         });
-        let patience_ends = listed.since + HOLD_PATIENCE;
-        let due = left_at.map_or(patience_ends, |at| at.min(patience_ends));
         due + OTHERS_AFTER <= now || (due <= now && is_first())
     }
 }

@@ -60,6 +60,12 @@ impl Scripted for List {
             ["vote", key, _] => {
                 self.list.add(now, pointer(key), holder(node(&options(words)["runner"])).run_by)
             }
+            ["vote", key, _, _] => {
+                let options = options(words);
+                let timeout = Duration::from_secs(options["timeout"].parse().expect("seconds"));
+                let run_by = holder(node(&options["runner"])).run_by;
+                self.list.add(now, pointer(key), run_by.map(|run_by| RunBy { timeout, ..run_by }))
+            }
             ["stored", key] => self.list.add(now, pointer(key), None),
             ["tried", key] => self.list.end_try(now, &pointer(key), self.tries[&pointer(key)]),
             ["silent", runner] => _ = self.runners.insert(node(runner), Presence::Silent),
