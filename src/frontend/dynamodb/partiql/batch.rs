@@ -98,10 +98,21 @@ async fn run_job(job: Result<Job, ApiError>, call: &Call) -> Result<Done, ApiErr
             Ok(Done { item: found.json, units: found.units })
         }
         Job::Write(prepared) => {
-            let written = prepared.send(call).await?;
+            let written =
+                prepared.send(call).await.map_err(|error| counting_earlier_attempts(error, call))?;
             Ok(Done { item: written.attributes, units: written.units })
         }
     }
+}
+
+/// The SDK does not repeat one statement of a batch. The program does, as a new call, if it hears that nothing was applied.
+fn counting_earlier_attempts(error: ApiError, call: &Call) -> ApiError {
+    let is_undecided = matches!(error.kind, ErrorType::Throttling | ErrorType::ServiceUnavailable);
+    if is_undecided && call.invocation.is_some_and(|call| call.is_retry) {
+        let text = "An earlier attempt of this batch may have applied the statement";
+        return ErrorType::InternalServerError.with(format!("{text}: {}", error.message));
+    }
+    error
 }
 
 /// The member `Error` of a response. Amazon has no code for an unavailable service, so that has the other one for "try again".
