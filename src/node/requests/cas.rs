@@ -244,7 +244,7 @@ impl Coordinator {
         };
         let Idempotency { request_id, id_time, is_first_attempt, invocation, .. } = request.idempotency;
         let attempt = match (request_id, invocation) {
-            (Some(id), _) => Attempt { id, id_time, is_first: is_first_attempt },
+            (Some(id), _) => Attempt::of_client(id, id_time, is_first_attempt),
             (None, Some(call)) if route.map.level.brings().annexes => {
                 Attempt::of_sdk(call.id, self.clock.wall())
             }

@@ -84,6 +84,12 @@ impl Attempt {
         Attempt { id, id_time: Some(now), is_first: true }
     }
 
+    /// The attempt of a client that has chosen its id. One random id in four billion begins like that of an SDK, and gets another bit.
+    pub fn of_client(id: RequestId, id_time: Option<WallMs>, is_first: bool) -> Attempt {
+        let id = if is_sdk_id(id.0) { RequestId(id.0 ^ (1 << 96)) } else { id };
+        Attempt { id, id_time, is_first }
+    }
+
     /// The first attempt of the AWS SDK's call that has this hash.
     pub fn of_sdk(call: RequestId, now: WallMs) -> Attempt {
         let id = RequestId(SDK_ID << 96 | call.0 & ((1 << 96) - 1));

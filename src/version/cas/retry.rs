@@ -11,7 +11,8 @@
 //! `src/node/consensus/answers.rs` takes the first two steps, and [`next`] decides on the third.
 //!
 //! Caveats: a retry is never refused, so it takes effect again if the annex is gone. So does an attempt that is delayed until
-//! `CAS_RETRIES` later retries of the key have come. A first attempt that changes nothing leaves no receipt, so its retry is judged anew.
+//! `CAS_RETRIES` later retries of the key have come, because a bar does not say which attempt has left it.
+//! A first attempt that changes nothing leaves no receipt, so its retry is judged anew.
 
 use super::command::CommandResult;
 use super::receipts::{Attempt, Obstacle};

@@ -180,3 +180,14 @@ fn a_retry_that_others_have_pushed_out_takes_no_second_effect() {
     let annexed = key.annex.find(Topic::outcome_of(attempt.id, write.fingerprint()));
     assert_eq!((annexed.map(|found| found.outcome), key.count()), (Some(outcome), 1));
 }
+
+#[test]
+fn the_id_of_a_client_that_looks_like_that_of_an_sdk_applies_once() {
+    let mut write = call(1, WallMs(0));
+    write.attempt = Attempt::of_client(write.attempt.id, None, false);
+    let command = Command::Write(write);
+    let mut key = Key::default();
+    let first = key.run(&command).outcome;
+    assert!(first.is_ok_and(Outcome::has_effect), "{first:?}");
+    assert_eq!(key.run(&command).outcome, first);
+}
