@@ -14,7 +14,7 @@
 //! 4. **A decision is recorded only if the token has none, and the attempt has no ban.** A repeat tells the recorded one. So the ledger is
 //!    asked before the refusal of a named transaction is told, which its own first attempt may have caused.
 //! 5. **Success is told before the releases, unless a keyspace has a feed.** Reads follow rule 7, and indexes also list the value in a hold.
-//!    But a feed's marks would miss an acknowledged write.
+//!    But a feed's marks would miss an acknowledged write. The driver also delays the answer of a large transaction, only to slow its client down.
 //! 6. **A commit is purged only after reads have shown each key without its hold.** Otherwise the remaining holds are dropped.
 //!    The purge also waits ten minutes by a monotonic clock. Otherwise a wrong clock lets a repeat apply twice.
 //! 7. **A read that meets a hold reads the record, releases the key if the attempt is decided, and reads the key again.** The value beside
@@ -23,7 +23,7 @@
 //!    ([`is_snapshot`]). If writers keep disturbing it, it takes holds like any other, so that it does not starve.
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
-//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. With many keys it does both in [`rounds`].
+//!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. [`rounds`] says which keys it asks together.
 //! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
 //!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
 //! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.
