@@ -126,7 +126,7 @@ def test_two_nodes_serve_and_one_alone_answers_503(start):
         ):
             assert (status, headers["Connection"]) == (503, "close")
 
-        # The second statement is decided, so the batch succeeds. Its retry can't know what an earlier attempt has applied.
+        # The second statement is decided, so the batch succeeds. An earlier attempt may have applied the first.
         statements = [{"Statement": f'DELETE FROM "{table.name}" WHERE pk = 0'}, {"Statement": "DELETE"}]
         retry = {**headers_of("BatchExecuteStatement"), "amz-sdk-invocation-id": "1", "amz-sdk-request": "attempt=2"}
         answer = json.loads(cluster.http(port, "POST", "/", json.dumps({"Statements": statements}), retry)[2])
