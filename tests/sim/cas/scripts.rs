@@ -272,11 +272,20 @@ fn adds_that_wait_share_versions() {
     apart!();
     let adjust = |setup: &mut Setup| setup.sync_ms = 20;
     play_with(adjust, |stage, [a, ..]| {
-        let clients = vec![stage.client.clone(); 48].into_iter().enumerate();
-        stage.spawn(clients.map(async |(number, client)| drop(client.once(number % 3, request(ADD)).await)));
-        stage.all_succeed_within(1_000);
-        assert!(stage.rounds(a).1 <= 3, "{:?}", stage.rounds(a));
-        assert_eq!(stage.read(a), Some(48));
+        let add_at_once = |stage: &mut Stage| {
+            let clients = vec![stage.client.clone(); 48].into_iter().enumerate();
+            stage.spawn(
+                clients.map(async |(number, client)| drop(client.once(number % 3, request(ADD)).await)),
+            );
+            stage.all_succeed_within(1_000);
+        };
+        // All three replicas begin to coordinate the quiet key, and chance decides how many versions they lose to each other.
+        add_at_once(stage);
+        let versions = |stage: &Stage| (0..3).map(|node| stage.rounds(node).1).sum::<u64>();
+        let before = versions(stage);
+        add_at_once(stage);
+        assert!(versions(stage) - before <= 3, "{} versions", versions(stage) - before);
+        assert_eq!(stage.read(a), Some(96));
     });
 }
 
