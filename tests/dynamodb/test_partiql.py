@@ -169,7 +169,7 @@ def test_the_rest_of_a_where_is_a_condition(table, verb):
         ("SELECT * FROM $ WHERE pk IN [1, 2] ORDER BY sk", "hash key in ORDER BY"),
         ("SELECT * FROM $ WHERE pk = 1 ORDER BY sk, sk", "twice"),
         ("SELECT * FROM $ WHERE pk = :pk", "written as ?"),
-        ("SELECT * FROM $.by-n", "hyphen needs double quotes"),
+        ("SELECT * FROM $.g-1", "hyphen needs double quotes"),
         ("INSERT INTO $ (pk, sk) VALUES (9, 9)", "takes one item"),
         ("SELECT count(*) FROM $", "function count"),
         ("SELECT a.n, b.n FROM $", "Duplicate identifiers"),
