@@ -36,7 +36,7 @@ struct Member {
 
 /// A statement that fits its table.
 enum Job {
-    Get { table: KnownTable, options: GetOptions, request: Valid<GetRequest> },
+    Get { table: KnownTable, options: GetOptions, request: Box<Valid<GetRequest>> },
     Write(Box<Prepared>),
 }
 
@@ -76,7 +76,7 @@ impl Member {
                     return Err(ErrorType::Validation.with(text));
                 };
                 options.check(&table.schema)?;
-                Ok(Job::Get { request: get::request(&table, &key)?, table, options })
+                Ok(Job::Get { request: Box::new(get::request(&table, &key)?), table, options })
             }
         }
     }
@@ -94,7 +94,7 @@ impl Job {
 async fn run_job(job: Result<Job, ApiError>, call: &Call) -> Result<Done, ApiError> {
     match job? {
         Job::Get { table, options, request } => {
-            let found = options.get(call, &table, request).await?;
+            let found = options.get(call, &table, *request).await?;
             Ok(Done { item: found.json, units: found.units })
         }
         Job::Write(prepared) => {
