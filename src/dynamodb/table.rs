@@ -46,7 +46,7 @@ pub struct Table {
     pub encryption: Option<Encryption>,
 }
 
-/// An enabled `SSESpecification`, which is only remembered.
+/// An enabled `SSESpecification`. `DescribeTable` returns it, but Quoral encrypts nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Encryption {

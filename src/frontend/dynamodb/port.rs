@@ -196,7 +196,7 @@ impl Port {
         let request = parsing(json.len(), move || operation.parse(&json)).await?;
         let reads = operation.reads.or(request.reads);
         if reads != operation.reads {
-            // Only now is it known that room for the answer must be reserved.
+            // Only the parsed statement shows that this call reads. So it is admitted again, with memory for its answer.
             drop(admitted);
             admitted = self.admission.enter(client, reads).ok_or_else(overloaded)?;
         }

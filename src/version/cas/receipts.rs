@@ -43,7 +43,8 @@ const TIME_BITS: u32 = 43;
 /// The first four bytes of the id of an AWS SDK's call. The rest is a hash that covers the request.
 const SDK_ID: u128 = 0x51C7_51C7;
 
-/// Such an id needs no fingerprint. So that field of its receipt says who has left it: this one is for the first attempt.
+/// The id of an SDK's call covers its request, so its receipt needs no fingerprint. That field says instead which attempt has
+/// written the receipt. This value stands for the first attempt.
 pub const SDK_FINGERPRINT: [u8; 4] = [0; 4];
 /// A retry has found or made the outcome.
 const RETRIED: [u8; 4] = [1; 4];

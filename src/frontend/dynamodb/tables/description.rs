@@ -26,7 +26,7 @@ struct State {
     index_sizes: BTreeMap<String, KeyspaceSize>,
 }
 
-/// Finds the newest schema. Unlike the operations on items, those on tables name the table that is missing.
+/// Finds the newest schema. If the table is missing, the error has its name, as Amazon's has for operations on tables.
 pub async fn find(call: &Call, name: &str) -> Result<KnownTable, ApiError> {
     call.newest_table(name).await.map_err(|error| match error.kind {
         ErrorType::ResourceNotFound => {
