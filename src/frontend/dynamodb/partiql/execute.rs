@@ -36,10 +36,9 @@ impl Execute {
         let Statement { table, verb } = Source::read(fields)?.parse()?;
         let work = match verb {
             Verb::Select(select) => {
-                let fingerprint = Fingerprint::of(&table, &select);
-                let start = token.map(|token| fingerprint.key_in(&token)).transpose()?;
+                let start = token.map(|token| Fingerprint::of(&table, &select).key_in(&token)).transpose()?;
                 let limit = limit.map_or(u64::MAX, i64::unsigned_abs);
-                Work::Select(select, Paging { fingerprint, start, limit, is_consistent, capacity })
+                Work::Select(select, Paging { start, limit, is_consistent, capacity })
             }
             Verb::Write(_) if token.is_some() => return Err(foreign_token()),
             Verb::Write(write) => {
@@ -55,7 +54,7 @@ impl Execute {
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
         let (write, item_on_failure, capacity) = match self.work {
-            Work::Select(select, paging) => return select.page(&call, &self.table, paging).await,
+            Work::Select(select, paging) => return select.run(&call, &self.table, paging).await,
             Work::Write { write, item_on_failure, capacity } => (write, item_on_failure, capacity),
         };
         let table = call.table(&self.table).await?;

@@ -23,7 +23,6 @@ use crate::frontend::dynamodb::shape::Shape;
 
 /// The parameters of `ExecuteStatement` that concern a page.
 pub struct Paging {
-    pub fingerprint: Fingerprint,
     /// The key in the `NextToken`.
     pub start: Option<Item>,
     /// How many items are read, before the filter.
@@ -40,11 +39,17 @@ impl Select {
         is_consistent: bool,
         capacity: Option<CapacityDetail>,
     ) -> Result<Option<(Item, GetOptions)>, BadInput> {
-        let (Some(clause), None) = (&self.clause, &self.index) else { return Ok(None) };
-        let Some(key) = single_key(clause, schema)? else { return Ok(None) };
+        let Some(key) = self.only_key(schema)? else { return Ok(None) };
         check_order(&self.order, &schema.attributes())?;
         let options = self.get_options(std::slice::from_ref(&key), is_consistent, capacity);
         Ok(Some((key, options)))
+    }
+
+    fn only_key(&self, schema: &KeySchema) -> Result<Option<Item>, BadInput> {
+        match (&self.clause, &self.index) {
+            (Some(clause), None) => single_key(clause, schema),
+            _ => Ok(None),
+        }
     }
 
     /// There is no filter if the keys alone meet the clause, because an item need not be parsed then.
@@ -73,8 +78,24 @@ impl Select {
         Ok(plan)
     }
 
-    pub(super) async fn page(self, call: &Call, table: &str, paging: Paging) -> Result<Answer, ApiError> {
-        let mut table = call.table(table).await?;
+    /// Most statements name one item. They need neither a plan nor a token, and cost little more than `GetItem` without them.
+    pub(super) async fn run(self, call: &Call, table: &str, paging: Paging) -> Result<Answer, ApiError> {
+        let table = call.table(table).await?;
+        let is_plain = paging.start.is_none() && self.order.is_empty();
+        let Some(key) = self.only_key(&table.schema.key)?.filter(|_| is_plain) else {
+            return Box::pin(self.page(call, table, paging)).await;
+        };
+        let options = self.get_options(std::slice::from_ref(&key), paging.is_consistent, paging.capacity);
+        options.check(&table.schema)?;
+        let found = options.get(call, &table, get::request(&table, &key)?).await?;
+        let mut items = Array::default();
+        if let Some(json) = &found.json {
+            items.push(json);
+        }
+        Ok(answer_of_gets(items, found.units, &table, &paging))
+    }
+
+    async fn page(self, call: &Call, mut table: KnownTable, paging: Paging) -> Result<Answer, ApiError> {
         if self.index.as_ref().is_some_and(|name| table.schema.index(name).is_none()) {
             table = Box::pin(call.newest_table(&table.name)).await?;
         }
@@ -89,7 +110,8 @@ impl Select {
                 (extents.next().ok_or_else(foreign_token)?, extents.collect())
             }
         };
-        let Paging { fingerprint, start, limit, is_consistent, capacity } = paging;
+        let fingerprint = Fingerprint::of(&table.name, &self);
+        let Paging { start, limit, is_consistent, capacity } = paging;
         let search = Search {
             table: table.name.clone(),
             index: self.index,
@@ -120,6 +142,7 @@ impl Select {
             Some(start) => &keys[1 + keys.iter().position(|key| key == start).ok_or_else(foreign_token)?..],
             None => &keys[..],
         };
+        let fingerprint = Fingerprint::of(&table.name, &self);
         let options = self.get_options(keys, paging.is_consistent, paging.capacity);
         options.check(&table.schema)?;
         let mut gets = Vec::with_capacity(keys.len());
@@ -141,16 +164,21 @@ impl Select {
             }
         }
 
-        let mut answer = Answer::default();
-        answer.add_json("Items", &items.close());
+        let mut answer = answer_of_gets(items, units, table, &paging);
         if done < keys.len() {
             let last = &keys[done - 1];
-            answer.add("NextToken", paging.fingerprint.token(last));
+            answer.add("NextToken", fingerprint.token(last));
             answer.add_json("LastEvaluatedKey", &last.to_json());
-        }
-        if let Some(detail) = paging.capacity {
-            answer.add("ConsumedCapacity", detail.consumed(&table.name, units));
         }
         Ok(answer)
     }
+}
+
+fn answer_of_gets(items: Array, units: f64, table: &KnownTable, paging: &Paging) -> Answer {
+    let mut answer = Answer::default();
+    answer.add_json("Items", &items.close());
+    if let Some(detail) = paging.capacity {
+        answer.add("ConsumedCapacity", detail.consumed(&table.name, units));
+    }
+    answer
 }
