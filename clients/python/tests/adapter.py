@@ -190,6 +190,8 @@ adapter = Adapter()
 for line in sys.stdin:
     print(json.dumps(adapter(**json.loads(line))), flush=True)
 adapter.close()
-for thread in set(threading.enumerate()) - {threading.main_thread()}:
-    thread.join(5)
-    assert not thread.is_alive(), f"the thread {thread.name} is left"
+while threads := set(threading.enumerate()) - {threading.main_thread()}:
+    # A thread that another one is just starting is listed already, but can't be joined before it is alive.
+    for thread in filter(threading.Thread.is_alive, threads):
+        thread.join(5)
+        assert not thread.is_alive(), f"the thread {thread.name} is left"
