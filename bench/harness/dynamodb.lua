@@ -1,5 +1,8 @@
 -- The script of wrk for dynamodb.py. It sends requests with random keys, and checks each answer.
 
+-- An SDK gives each call a new value in this header.
+local INVOCATION_ID = "amz-sdk-invocation-id"
+
 local path, body, keys, marker, expected
 local threads = {}
 -- This is global, so that `done` can read it from the thread.
@@ -17,6 +20,9 @@ end
 
 function request()
   local key = math.random(0, keys - 1)
+  if wrk.headers[INVOCATION_ID] then
+    wrk.headers[INVOCATION_ID] = string.format("%.17f-%.17f", math.random(), math.random())
+  end
   return wrk.format(nil, path:format(key), nil, body ~= "" and body:format(key, key) or nil)
 end
 

@@ -1,7 +1,9 @@
 """The event `dynamodb`: what items cost beside plain values and beside dynalite, and whether the cost of a query
 depends on the size of its table.
 
-The event `partiql`: what statements cost beside the operations that they stand for."""
+The event `partiql`: what statements cost beside the operations that they stand for.
+
+The event `attempts`: what the first attempt of an SDK's write costs beside a write that has no id."""
 
 from __future__ import annotations
 
@@ -293,6 +295,22 @@ def measure_statements(run: Run) -> None:
         for operation, text, own in equivalents():
             keys = UNUSED_KEYS if operation == "PutItem" else run.keys // ITEMS_PER_QUERY
             take_turns(run, operation, {"PartiQL": (server, text, keys), operation: (server, own, keys)})
+
+
+def measure_attempts(run: Run) -> None:
+    check_ready(run, "wrk")
+    of_sdk = {"amz-sdk-invocation-id": "new in each request", "amz-sdk-request": "attempt=1; max=3"}
+    put = api_request("PutItem", {"TableName": TABLE, "Item": item(pk=KEY, data=random_value(run.value_bytes or 1_000))})
+    addition = {"UpdateExpression": "ADD hits :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
+    add = api_request("UpdateItem", {"TableName": TABLE, "Key": item(pk="counter"), **addition})
+    with run.cluster("now", 3) as cluster:
+        server = start(cluster)
+        create_table(server, pk="HASH")
+        fill_table(server, run.keys, lambda number: item(pk=KEY % number))
+        cluster.settle(10)
+        for title, request in (("PutItem", put), ("one item", add)):
+            named = request._replace(headers=request.headers | of_sdk)
+            take_turns(run, title, {"SDK": (server, named, run.keys), "no id": (server, request, run.keys)})
 
 
 def check_ready(run: Run, *programs: str) -> None:
