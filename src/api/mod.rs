@@ -11,6 +11,7 @@ pub mod index;
 pub mod operation;
 pub mod page;
 pub mod requests;
+pub mod restore;
 pub mod top;
 pub mod touch;
 pub mod transaction;
