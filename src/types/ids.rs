@@ -128,6 +128,10 @@ number_id!(
     MapVersion, u64
 );
 number_id!(
+    /// A log: the history of one keyspace from switching on to switching off. It is the version of the first cluster map that has it.
+    LogId, u64
+);
+number_id!(
     /// The version of the layout, which is a part of the cluster map. It grows only when the members or the
     /// owners of a partition change.
     LayoutVersion, u64

@@ -276,7 +276,7 @@ impl Record {
         match self {
             Record::Lww(v) => live(&v.payload, v.stamp, v.expires_at, now).into_iter().collect(),
             Record::Cas(v) => {
-                let Register { stamp, payload, kind, expires_at, hold: _ } = &v.register;
+                let Register { stamp, payload, kind, expires_at, .. } = &v.register;
                 live(payload, *stamp, *expires_at, now)
                     .map(|live| Live { kind: *kind, ..live })
                     .into_iter()
@@ -366,7 +366,7 @@ impl Record {
     }
 
     /// The time from which on readers get nothing from this record, because every version is deleted or
-    /// expired. `None` if a version has a value without an expiry time, or if a transaction holds the key.
+    /// expired. `None` if a version has a value without an expiry time, or if the key has a hold or an outbox.
     pub fn dead_since(&self) -> Option<WallMs> {
         let dead = |payload: &Payload, stamp: Stamp, expires_at: Option<WallMs>| match payload {
             Payload::Tombstone => Some(stamp.wall()),
@@ -374,7 +374,7 @@ impl Record {
         };
         match self {
             Record::Lww(v) => dead(&v.payload, v.stamp, v.expires_at),
-            Record::Cas(v) if v.register.hold.is_some() => None,
+            Record::Cas(v) if v.register.hold.is_some() || v.register.outbox.is_some() => None,
             Record::Cas(v) => dead(&v.register.payload, v.register.stamp, v.register.expires_at),
             Record::Siblings(set) => {
                 let versions = set.iter().map(|s| dead(&s.payload, s.stamp, s.expires_at));

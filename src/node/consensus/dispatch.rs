@@ -59,7 +59,9 @@ impl Consensus {
                 return Err(match command {
                     Command::Read | Command::Recall(_) => Failure { applied: Applied::No, ..failure },
                     _ if *is_in_doubt => failure.in_doubt(),
-                    Command::Write(_) | Command::Hold { .. } | Command::Release(_) => failure,
+                    Command::Write(_) | Command::Hold { .. } | Command::Release(_) | Command::Trim(_) => {
+                        failure
+                    }
                 });
             }
         }

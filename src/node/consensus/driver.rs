@@ -36,12 +36,13 @@ use crate::rpc::messages::owners::BasedOn;
 use crate::storage::schema::StoredKey;
 use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
-use crate::types::ids::{NodeId, Nodes};
+use crate::types::ids::{LogId, NodeId, Nodes};
 use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
 use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
 use crate::version::cas::annex::Annex;
 use crate::version::cas::command::Command;
 use crate::version::cas::draft::Moment;
+use crate::version::cas::outbox::Logging;
 use crate::version::cas::program::Effort;
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 use crate::version::codec;
@@ -137,6 +138,8 @@ pub struct RunningKey {
     missed: Option<Arc<Missed>>,
     /// The request for its own vote, until another replica has given a quick one.
     own_vote: Option<Motion>,
+    /// The log whose filer must hear of the key if the last version is decided.
+    unfiled: Option<LogId>,
 }
 
 impl Driver for RunningKey {
@@ -164,6 +167,7 @@ impl Driver for RunningKey {
             full: Nodes::new(),
             missed: None,
             own_vote: None,
+            unfiled: None,
         }
     }
 
@@ -334,6 +338,7 @@ impl RunningKey {
             quick,
             is_usual_coordinator,
             moment,
+            logging: Logging::UNKNOWN,
             random,
         }
     }
@@ -346,6 +351,9 @@ impl RunningKey {
         annex: Annex,
     ) -> impl Fn(Option<Terms>) -> Motion + use<> {
         let Consensus { me, acceptor, hints, .. } = &*self.consensus;
+        // The filer sends the trims, and learns the rest from their results.
+        let log = version.register.outbox.as_ref().map(|outbox| outbox.log);
+        self.unfiled = if self.machine.only_trims() { None } else { log };
         acceptor.metrics.cas_versions.inc();
         let record = Bytes::from(codec::encode_record(&Record::Cas(version.clone())));
         self.missed = Some(Arc::new(Missed {
@@ -391,6 +399,9 @@ impl RunningKey {
                 self.ask(me, poll, motion);
             }
             Effect::Decided => {
+                if let Some(log) = self.unfiled.take() {
+                    self.consensus.unfiled.add(log, self.route.partition, self.key.key.clone());
+                }
                 self.missed.take().inspect(|missed| missed.is_decided.store(true, Ordering::Relaxed));
             }
             Effect::Answer(id, answer) => {

@@ -7,6 +7,7 @@
 //! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
 //! - [`backups`] notes its votes for commits while a backup runs, and pauses transactions.
+//! - [`unfiled`] notes the written keys whose changes must go into a history.
 //! - [`fence`] raises the low-water marks of several nodes.
 //!
 //! # The way of a conditional write
@@ -29,6 +30,7 @@ pub mod driver;
 pub mod fence;
 pub mod holds;
 pub mod queues;
+pub mod unfiled;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +41,7 @@ use parking_lot::Mutex;
 use self::acceptor::Acceptor;
 use self::backups::RunningBackups;
 use self::queues::{KeyOrder, Queues};
+use self::unfiled::Unfiled;
 use crate::node::cluster::maps::Maps;
 use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
@@ -73,6 +76,7 @@ pub struct Consensus {
     pub attempts: Mutex<OwnAttempts>,
     /// The loops that drive the keys.
     pub keys: Loops<KeyOrder>,
+    pub unfiled: Unfiled,
 }
 
 impl Consensus {
@@ -108,6 +112,7 @@ impl Consensus {
             ledger_turn: Default::default(),
             attempts: Mutex::new(OwnAttempts::new(links.process())),
             keys: Loops::default(),
+            unfiled: Unfiled::default(),
         }))
     }
 

@@ -67,11 +67,14 @@ impl Peers {
             Command::Hold { .. } => "hold",
             Command::Release(_) => "release",
             Command::Recall(_) => "recall",
+            Command::Trim(_) => "trim",
         };
         tokio::spawn(async move {
             let tracked = coordinator.track_forwarded(node, verb, keyspace, &key.key);
-            // The writes that wait for a held key may use up the limit. What frees that key must still get through.
-            let admitted = if matches!(command, Command::Release(_)) || route.keyspace.is_internal() {
+            // The writes that wait for a held key or a full outbox may use up the limit. What frees that key must still get through.
+            let admitted = if matches!(command, Command::Release(_) | Command::Trim(_))
+                || route.keyspace.is_internal()
+            {
                 coordinator.admission.check_serving().map(|()| None)
             } else {
                 coordinator.admission.admit(command.bytes()).map(Some)

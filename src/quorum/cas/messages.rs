@@ -11,6 +11,7 @@ use crate::types::time::Mono;
 use crate::version::cas::annex::Annex;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Moment;
+use crate::version::cas::outbox::Logging;
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, VoterTicket};
 
 /// The driver's name for a command, under which the machine answers it.
@@ -88,6 +89,7 @@ pub struct Plan {
     pub is_usual_coordinator: bool,
     /// Commands are judged at this time.
     pub moment: Moment,
+    pub logging: Logging,
     /// Chooses the pause if the ballot is outbid.
     pub random: u64,
 }

@@ -10,6 +10,7 @@ use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::holder::Holder;
 use crate::version::cas::receipts::{Obstacle, Serial};
 use crate::version::cas::version::CasBallot;
+use crate::version::hlc::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Pending {
@@ -30,6 +31,7 @@ pub(super) struct Pending {
 /// The order of the commands in a version. Any order is linearizable, because they are all concurrent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pass {
+    /// With the trims, because both free the key for the writes that wait.
     Releases,
     Writes,
     /// They run last, so that they find what the ballot of their decision names. A feed relies on that.
@@ -52,7 +54,8 @@ impl Pending {
 
     pub fn pass(&self) -> Pass {
         match self.command {
-            Command::Release(_) => Pass::Releases,
+            Command::Trim(trim) if trim.up_to == Stamp::default() => Pass::Reads,
+            Command::Release(_) | Command::Trim(_) => Pass::Releases,
             Command::Write(_) | Command::Hold { .. } | Command::Recall(_) => Pass::Writes,
             Command::Read => Pass::Reads,
         }

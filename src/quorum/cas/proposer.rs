@@ -21,6 +21,7 @@ use crate::types::ids::{NodeId, Nodes};
 use crate::types::limits::{CAS_AWAKENING, CAS_BATCH, CAS_PROMISE_LIFE, CAS_TAKEOVER, HOLD_WAITERS};
 use crate::types::time::Mono;
 use crate::version::cas::annex::Annex;
+use crate::version::cas::command::Command;
 use crate::version::cas::draft::{Draft, Footing};
 use crate::version::cas::program::{Effort, Interpreter};
 use crate::version::cas::receipts::Outcome;
@@ -168,6 +169,11 @@ impl Proposer {
         !self.retreat.is_empty()
     }
 
+    /// Whether the present round has no other commands than trims.
+    pub fn only_trims(&self) -> bool {
+        self.batch.iter().all(|pending| matches!(pending.command, Command::Trim(_)))
+    }
+
     fn has_work(&self) -> bool {
         !self.batch.is_empty() || !self.queue.is_empty()
     }
@@ -270,7 +276,7 @@ impl Proposer {
     }
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
-        let mut draft = Draft::new(base, plan.moment)
+        let mut draft = Draft::with_logging(base, plan.moment, plan.logging)
             .with_interpreter(self.interpreter)
             .for_older_releases(self.has_older_releases);
         let mut first_deferred = self.batch.len();

@@ -30,6 +30,12 @@ pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
 pub const CAS_PROMISES: usize = 32_768;
 /// The most memory for each of the two generations of versions with which a coordinator saves a round trip.
 pub const CAS_HEAD_START_BYTES: usize = 16 << 20;
+/// Writes wait once the outbox of their key has this many bytes, because each version stores all of it again.
+pub const OUTBOX_BYTES: usize = 1 << 20;
+/// What an entry of an outbox counts beside its value. Its encoding is never longer.
+pub const OUTBOX_ENTRY_BYTES: usize = 64;
+/// The most written keys that a node remembers until it tells their filers.
+pub const UNFILED_KEYS: usize = 16_384;
 /// A version takes no more writes once its annex has this many bytes. They go into the next one.
 pub const ANNEX_BYTES: usize = 4 << 20;
 /// The most memory for the annexes that a replica keeps. It has room for the largest one.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::holder::{Holder, Release};
+use super::outbox::Trim;
 use super::program::{Effort, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, SDK_FINGERPRINT};
@@ -190,13 +191,15 @@ pub enum Command {
     Release(Release),
     /// Step 1 of `retry.rs`. Its outcome is that of an earlier attempt, or [`Obstacle::Forgotten`]. It needs level 14.
     Recall(RequestId),
+    /// Its result has the register with the rest of the outbox, and with the hold. It needs level 14.
+    Trim(Trim),
 }
 
 impl Command {
     pub fn write(&self) -> Option<&CasWrite> {
         match self {
             Command::Write(write) | Command::Hold { write, .. } => Some(write),
-            Command::Read | Command::Release(_) | Command::Recall(_) => None,
+            Command::Read | Command::Release(_) | Command::Recall(_) | Command::Trim(_) => None,
         }
     }
 
@@ -240,6 +243,7 @@ pub struct CommandResult {
     /// What the key holds after the command, if that gets the value, or its outcome is [`Outcome::Unchanged`].
     /// Otherwise, and for a refused hold, a release and each command with a reply, it is [`Register::ABSENT`].
     /// But a hold that names its runner always tells a stamp here, which its commit must exceed.
+    /// Only the result of a trim has the outbox.
     pub found: Register,
     /// Set if [`Command::has_reply`], and the command has run now or its receipt has the reply.
     pub reply: Option<ProgramReply>,

@@ -4,12 +4,14 @@
 //! 1. Each write that takes effect gets a greater stamp than the one before.
 //! 2. No command sees a value that has expired.
 //! 3. Only the release of its holder changes a held key, and only that holder replaces its hold.
+//! 4. In a keyspace with a history, each change of the key is in the outbox until a trim removes it.
 
 use std::sync::Arc;
 
 use super::annex::{Annex, Topic};
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
 use super::holder::{Fate, Holder, Release};
+use super::outbox::{Image, Logging, Origin};
 use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
@@ -57,6 +59,7 @@ pub struct Draft {
     receipts: Receipts,
     annex: Annex,
     has_older_releases: bool,
+    logging: Logging,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
@@ -70,6 +73,11 @@ pub struct Draft {
 impl Draft {
     /// `base` is `None` for a key without a record.
     pub fn new(base: Option<&CasVersion>, now: Moment) -> Draft {
+        Draft::with_logging(base, now, Logging::UNKNOWN)
+    }
+
+    /// Like [`Draft::new`], for a keyspace that may have a history.
+    pub fn with_logging(base: Option<&CasVersion>, now: Moment, logging: Logging) -> Draft {
         let none = Receipts::default();
         let receipts = base.map_or(&none, |base| &base.receipts);
         let mut draft = Draft {
@@ -78,6 +86,7 @@ impl Draft {
             receipts: receipts.next(now.mono),
             annex: Annex::default(),
             has_older_releases: false,
+            logging,
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: false,
@@ -122,6 +131,14 @@ impl Draft {
                 self.is_changed = true;
                 self.receipts.recall(*id)
             }
+            Command::Trim(trim) => {
+                self.is_changed |= self.register.trim(*trim);
+                return CommandResult {
+                    outcome: Ok(Outcome::Unchanged),
+                    found: self.register.clone(),
+                    reply: None,
+                };
+            }
         };
         // Without a version of this process, the pinned receipts would never grow old.
         self.is_changed |= outcome == Err(Obstacle::TooManyPinned) && !self.is_aging;
@@ -136,9 +153,9 @@ impl Draft {
                 write.mutation == Mutation::GetAndTouch || outcome == Ok(Outcome::Unchanged)
             }
             Command::Hold { write, .. } => write.mutation == Mutation::Get && outcome.is_ok(),
-            Command::Release(_) | Command::Recall(_) => false,
+            Command::Release(_) | Command::Recall(_) | Command::Trim(_) => false,
         };
-        let found = if tells_value { self.register.clone() } else { untold };
+        let found = if tells_value { Register { outbox: None, ..self.register.clone() } } else { untold };
         CommandResult { outcome, found, reply: None }
     }
 
@@ -204,7 +221,7 @@ impl Draft {
 
     fn expire(&mut self) {
         if self.register.has_expired(self.now.wall.earliest) {
-            self.set(Payload::Tombstone, None);
+            self.replace(Image { stamp: self.next_stamp(), ..Image::ABSENT }, Origin::Expiry);
         }
     }
 
@@ -289,7 +306,7 @@ impl Draft {
         {
             let PendingChange { stamp, payload, kind, expires_at } = change;
             let stamp = if let Fate::AppliedAt(commit) = fate { commit.max(stamp) } else { stamp };
-            self.register = Register { stamp, payload, kind, expires_at, hold: None };
+            self.replace(Image { stamp, payload, kind, expires_at }, Origin::Transaction);
         }
         self.expire();
         Outcome::Applied { stamp: self.register.stamp, sum: 0 }
@@ -392,10 +409,19 @@ impl Draft {
     }
 
     fn set_typed(&mut self, kind: ValueKind, payload: Payload, expires_at: Option<WallMs>) -> Stamp {
-        let stamp = self.register.stamp.next().max(self.now.stamp);
-        self.register = Register { stamp, payload, kind, expires_at, hold: None };
+        let stamp = self.next_stamp();
+        self.replace(Image { stamp, payload, kind, expires_at }, Origin::Client);
+        stamp
+    }
+
+    fn next_stamp(&self) -> Stamp {
+        self.register.stamp.next().max(self.now.stamp)
+    }
+
+    fn replace(&mut self, new: Image, origin: Origin) {
+        let log = self.logging.log_of(&self.register);
+        self.register.replace(new, log, self.now.wall.believed, origin);
         self.decoded = Decoded::default();
         self.is_changed = true;
-        stamp
     }
 }

@@ -9,12 +9,14 @@
 //! - [`annex`] has the answers for which the receipts have no room.
 //! - [`retry`] uses both for the retries of AWS SDKs.
 //! - [`holder`] names the transaction that holds a key.
+//! - [`outbox`] has the changes that wait for the history of their keyspace.
 //! - [`program`] runs the commands of a Redis client (`src/redis/mod.rs`) on a key, and gives a [`program_reply`].
 
 pub mod annex;
 pub mod command;
 pub mod draft;
 pub mod holder;
+pub mod outbox;
 pub mod program;
 pub mod program_reply;
 pub mod receipts;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::holder::Holder;
+use super::outbox::Outbox;
 use super::receipts::Receipts;
 use crate::types::ids::{MapVersion, Nonce};
 use crate::types::limits::CAS_QUIET;
@@ -64,6 +65,8 @@ pub struct Register {
     pub expires_at: Option<WallMs>,
     /// While a transaction holds the key, the other fields don't change, and the value does not expire.
     pub hold: Option<Arc<Hold>>,
+    /// Only in a keyspace with a history. Clients never see it.
+    pub outbox: Option<Arc<Outbox>>,
 }
 
 /// The claim of a transaction on a key (`src/quorum/transaction/mod.rs`). It needs level 13.
@@ -90,14 +93,17 @@ enum Tail {
     Lasting,
     Expiring(WallMs),
     Held(Option<WallMs>, Arc<Hold>),
+    /// It needs level 14.
+    Unfiled(Option<WallMs>, Option<Arc<Hold>>, Arc<Outbox>),
 }
 
 impl Serialize for Register {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let tail = match (&self.hold, self.expires_at) {
-            (None, None) => Tail::Lasting,
-            (None, Some(at)) => Tail::Expiring(at),
-            (Some(hold), expires_at) => Tail::Held(expires_at, hold.clone()),
+        let tail = match (self.expires_at, &self.hold, &self.outbox) {
+            (None, None, None) => Tail::Lasting,
+            (Some(at), None, None) => Tail::Expiring(at),
+            (expires_at, Some(hold), None) => Tail::Held(expires_at, hold.clone()),
+            (expires_at, hold, Some(outbox)) => Tail::Unfiled(expires_at, hold.clone(), outbox.clone()),
         };
         (self.stamp, &self.payload, self.kind, tail).serialize(serializer)
     }
@@ -106,12 +112,13 @@ impl Serialize for Register {
 impl<'de> Deserialize<'de> for Register {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Register, D::Error> {
         let (stamp, payload, kind, tail) = Deserialize::deserialize(deserializer)?;
-        let (expires_at, hold) = match tail {
-            Tail::Lasting => (None, None),
-            Tail::Expiring(at) => (Some(at), None),
-            Tail::Held(expires_at, hold) => (expires_at, Some(hold)),
+        let (expires_at, hold, outbox) = match tail {
+            Tail::Lasting => (None, None, None),
+            Tail::Expiring(at) => (Some(at), None, None),
+            Tail::Held(expires_at, hold) => (expires_at, Some(hold), None),
+            Tail::Unfiled(expires_at, hold, outbox) => (expires_at, hold, Some(outbox)),
         };
-        Ok(Register { stamp, payload, kind, expires_at, hold })
+        Ok(Register { stamp, payload, kind, expires_at, hold, outbox })
     }
 }
 
@@ -123,6 +130,7 @@ impl Register {
         kind: ValueKind::Bytes,
         expires_at: None,
         hold: None,
+        outbox: None,
     };
 
     /// `None` for a tombstone. The time of expiry is not looked at.
@@ -156,10 +164,11 @@ impl Register {
         self.hold.as_ref().map(|hold| hold.holder)
     }
 
-    /// The length of the value, plus that of the one in the hold. So a release never needs more room on a disk.
+    /// The length of the value, plus those in the hold and the outbox. So a release never needs more room on a disk.
     pub fn bytes(&self) -> usize {
         let change = self.hold.as_ref().and_then(|hold| hold.change.as_ref());
-        self.payload.bytes() + change.map_or(0, |change| change.payload.bytes())
+        let unfiled = self.outbox.as_deref().map_or(0, Outbox::bytes);
+        self.payload.bytes() + change.map_or(0, |change| change.payload.bytes()) + unfiled
     }
 }
 

@@ -13,6 +13,7 @@ use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation};
 use quoral::version::cas::draft::Moment;
+use quoral::version::cas::outbox::Logging;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::version::CasVersion;
 use quoral::version::hlc::Stamp;
@@ -91,6 +92,7 @@ impl Key {
             has_room: true,
             quick: None,
             is_usual_coordinator: self.is_usual_coordinator,
+            logging: Logging::UNKNOWN,
             voters: Tally::new([1, 2, 3].map(NodeId), 2),
             moment: Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(1), mono },
             random: 0,

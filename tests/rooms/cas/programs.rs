@@ -13,6 +13,7 @@ use quoral::types::ids::{NodeId, RequestId};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{CasWrite, Command, Mutation};
 use quoral::version::cas::draft::{Draft, Moment};
+use quoral::version::cas::outbox::Logging;
 use quoral::version::cas::program::{Effort, Framing, Interpreter, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::Attempt;
@@ -118,6 +119,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
             has_room: true,
             quick: None,
             is_usual_coordinator: false,
+            logging: Logging::UNKNOWN,
             voters,
             moment: NOW,
             random: 0,

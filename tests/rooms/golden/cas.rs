@@ -17,6 +17,7 @@ use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Footing, Moment};
 use quoral::version::cas::holder::{AttemptId, Fate, Holder, Release, RunBy, Token};
+use quoral::version::cas::outbox::Logging;
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
@@ -183,6 +184,7 @@ impl ProposerScript {
                     has_room: !words.contains(&"full"),
                     quick: words.contains(&"quick").then(|| node("n1")),
                     is_usual_coordinator: false,
+                    logging: Logging::UNKNOWN,
                     voters,
                     moment: moment(now, words),
                     random: 0,

@@ -16,6 +16,7 @@ use quoral::types::ids::{NodeId, Nonce, RequestId};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{Addition, CasWrite, Command, Mutation, Precondition};
 use quoral::version::cas::draft::Moment;
+use quoral::version::cas::outbox::Logging;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 
@@ -176,6 +177,7 @@ impl Cluster<'_> {
                 has_room: true,
                 quick,
                 is_usual_coordinator: false,
+                logging: Logging::UNKNOWN,
                 moment,
                 random: 0,
             }),

@@ -1,0 +1,185 @@
+//! The changes of a key that are not yet in its keyspace's history. They are part of the register, so each is decided together with
+//! its value, and goes wherever that goes. The types are a stored format, from level 14 on.
+//!
+//! Invariants:
+//! 1. An outbox is never empty, and the stamps of its entries grow.
+//! 2. An entry has only the old image. The new one is the old image of the next entry, or the register itself. So a value is
+//!    stored once, and a delete or a release needs no room on a disk.
+//! 3. An outbox belongs to one log, and its entries never pass into another.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::version::Register;
+use crate::types::ids::{LogId, MapVersion};
+use crate::types::limits::{OUTBOX_BYTES, OUTBOX_ENTRY_BYTES};
+use crate::types::time::WallMs;
+use crate::types::value_kind::ValueKind;
+use crate::version::hlc::Stamp;
+use crate::version::payload::Payload;
+
+/// What a key held at one time.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Image {
+    /// It is 0 for a key without a record.
+    pub stamp: Stamp,
+    pub payload: Payload,
+    pub kind: ValueKind,
+    pub expires_at: Option<WallMs>,
+}
+
+impl Image {
+    /// A key that has no record.
+    pub const ABSENT: Image =
+        Image { stamp: Stamp(0), payload: Payload::Tombstone, kind: ValueKind::Bytes, expires_at: None };
+
+    pub fn of(register: &Register) -> Image {
+        let Register { stamp, kind, expires_at, .. } = *register;
+        Image { stamp, payload: register.payload.clone(), kind, expires_at }
+    }
+
+    /// `None` for a tombstone. The time of expiry is not looked at.
+    pub fn value(&self) -> Option<&Bytes> {
+        match &self.payload {
+            Payload::Value(value) => Some(value),
+            Payload::Tombstone => None,
+        }
+    }
+
+    /// The length of the value.
+    pub fn bytes(&self) -> usize {
+        self.payload.bytes()
+    }
+}
+
+/// What has caused a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Origin {
+    Client,
+    /// The end of a time to live, also that of an item in a table.
+    Expiry,
+    Transaction,
+}
+
+/// One change, as an outbox stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Entry {
+    /// The stamp that the key got.
+    pub stamp: Stamp,
+    /// By the clock of the coordinator. Unlike the stamp, it can go back.
+    pub wall: WallMs,
+    pub origin: Origin,
+    pub old: Image,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outbox {
+    pub log: LogId,
+    /// The oldest is first.
+    pub entries: Vec<Entry>,
+}
+
+impl Outbox {
+    /// The length of its values.
+    pub fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.old.bytes()).sum()
+    }
+
+    /// Whether writes must wait for a trim.
+    pub fn is_full(&self) -> bool {
+        self.bytes() + self.entries.len() * OUTBOX_ENTRY_BYTES >= OUTBOX_BYTES
+    }
+}
+
+/// One change with both images. Its stamp is that of `new`.
+///
+/// `old` equals the `new` of the change before it. Only if both are tombstones can their stamps differ, because a delete of an absent
+/// key and a purge are no changes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Change {
+    pub wall: WallMs,
+    pub origin: Origin,
+    pub old: Image,
+    pub new: Image,
+}
+
+/// Removes the entries with stamps up to `up_to`, also from a held key. It leaves the outbox of another log alone, so it may arrive
+/// late or twice. With the stamp 0 it only reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Trim {
+    pub log: LogId,
+    pub up_to: Stamp,
+}
+
+/// What the cluster map of a coordinator says about the history of a keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Logging {
+    /// The version of that map.
+    pub as_of: MapVersion,
+    pub open: Option<LogId>,
+}
+
+impl Logging {
+    /// It begins no outbox, and goes on with any that it finds.
+    pub const UNKNOWN: Logging = Logging { as_of: MapVersion(0), open: None };
+
+    /// The log that gets the next change of this register. The coordinator's map may be older than the log of the outbox. If it
+    /// took that log for a closed one, it would throw acknowledged changes away.
+    pub fn log_of(self, register: &Register) -> Option<LogId> {
+        let found = register.outbox.as_ref().map(|outbox| outbox.log);
+        found.filter(|log| log.0 > self.as_of.0).or(self.open)
+    }
+}
+
+impl Register {
+    /// The outbox, if it belongs to this log.
+    pub fn outbox_of(&self, log: LogId) -> Option<&Outbox> {
+        self.outbox.as_deref().filter(|outbox| outbox.log == log)
+    }
+
+    /// The changes that wait for this log. The oldest is first.
+    pub fn changes(&self, log: LogId) -> Vec<Change> {
+        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return Vec::new() };
+        let later_images = entries.iter().skip(1).map(|next| next.old.clone()).chain([Image::of(self)]);
+        let change = |(entry, later): (&Entry, Image)| Change {
+            wall: entry.wall,
+            origin: entry.origin,
+            old: entry.old.clone(),
+            // The stamp of a tombstone may have moved on since.
+            new: Image { stamp: entry.stamp, ..later },
+        };
+        entries.iter().zip(later_images).map(change).collect()
+    }
+
+    /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent. Any other
+    /// outbox is thrown away, because its log is closed.
+    pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, wall: WallMs, origin: Origin) {
+        let mut outbox = self.outbox.take().filter(|outbox| Some(outbox.log) == log);
+        if let Some(log) = log
+            && (self.value().is_some() || new.value().is_some())
+        {
+            let outbox = outbox.get_or_insert_with(|| Arc::new(Outbox { log, entries: Vec::new() }));
+            Arc::make_mut(outbox).entries.push(Entry {
+                stamp: new.stamp,
+                wall,
+                origin,
+                old: Image::of(self),
+            });
+        }
+        let Image { stamp, payload, kind, expires_at } = new;
+        *self = Register { stamp, payload, kind, expires_at, hold: None, outbox };
+    }
+
+    /// Returns whether it has removed an entry.
+    pub(super) fn trim(&mut self, Trim { log, up_to }: Trim) -> bool {
+        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return false };
+        let filed = entries.partition_point(|entry| entry.stamp <= up_to);
+        if filed > 0 {
+            let entries = entries[filed..].to_vec();
+            self.outbox = (!entries.is_empty()).then(|| Arc::new(Outbox { log, entries }));
+        }
+        filed > 0
+    }
+}
