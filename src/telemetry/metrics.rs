@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 
 use super::dynamodb::DynamodbMetrics;
 use super::failures::Failures;
+use super::filing::HistoryMetrics;
 use super::finished::{Finished, RequestOutcome, Verb};
 use super::indexes::IndexMetrics;
 use super::keyspaces::KeyspaceMetrics;
@@ -180,6 +181,7 @@ pub struct Metrics {
     pub scrub: ScrubMetrics,
     /// Queries are counted as scans too.
     pub indexes: IndexMetrics,
+    pub history: HistoryMetrics,
     pub dynamodb: DynamodbMetrics,
     pub transactions: TransactionMetrics,
     /// The metrics of connections, lost log lines and panics.
@@ -462,6 +464,7 @@ impl Default for Metrics {
             dynamodb: DynamodbMetrics::new(registry.sub_registry_with_prefix("dynamodb")),
             transactions: TransactionMetrics::new(registry.sub_registry_with_prefix("transactions")),
             indexes: IndexMetrics::new(registry.sub_registry_with_prefix("index")),
+            history: HistoryMetrics::new(registry.sub_registry_with_prefix("history")),
             process: ProcessMetrics::new(&mut registry),
             links: register!(
                 "peer_links",

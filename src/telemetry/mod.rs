@@ -20,6 +20,7 @@ pub mod audit;
 pub mod disk_forecast;
 pub mod dynamodb;
 pub mod failures;
+pub mod filing;
 pub mod finished;
 pub mod history;
 pub mod indexes;
