@@ -188,6 +188,10 @@ impl Expiry {
         let known = map.clone();
         let read = self.consensus.acceptor.committer.read_in_background(move |_, storage| {
             let is_own = |tree: &TreeId| {
+                // The tombstone would beat a later value that the restore has yet to bring.
+                if known.modes.restoring.contains_key(&tree.keyspace) {
+                    return false;
+                }
                 let keyspace =
                     known.keyspace_by_id(tree.keyspace).filter(|keyspace| has_expiring_values(keyspace));
                 let replicas = keyspace.and_then(|keyspace| known.replicas(keyspace, tree.partition));

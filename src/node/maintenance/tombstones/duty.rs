@@ -33,6 +33,10 @@ impl ReaperParts {
         if map.has_dropped(tree.keyspace) {
             return Duty { until: Some(WallMs(u64::MAX)), ..Duty::default() };
         }
+        // A restore may still bring an older value, or a newer one that a settled version would beat.
+        if map.modes.restoring.contains_key(&tree.keyspace) {
+            return Duty::default();
+        }
         // Nothing is purged while requests need two lists of owners.
         let Some(voters) = map.purge_voters(tree) else { return Duty::default() };
         let is_whole = || {
