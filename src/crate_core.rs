@@ -9,6 +9,7 @@ pub mod dynamodb;
 pub mod effort;
 pub mod feed;
 pub mod gossip;
+pub mod history;
 pub mod machine;
 pub mod quorum;
 pub mod redis;

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use super::cas::outbox::Image;
 use super::cas::receipts::Receipts;
-use super::cas::version::{BallotNumber, CasBallot};
+use super::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 use super::codec::{self, BadBytes};
 use super::hlc::Stamp;
 use super::record::{Payload, PolicyMismatch, Record};
@@ -57,15 +58,28 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
             if version.register.value().is_some_and(|value| !is_valid(kind, value)) {
                 return Err(Unfit::Collection(kind.name()));
             }
-            // Different versions of a key must have different ballots.
-            let process = Nonce(version.register.stamp.0);
-            version.ballot = CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process, sequel: 0 };
+            version.ballot = ballot_of(version.register.stamp);
             version.is_vote = false;
             version.register.hold = None;
             version.receipts = Receipts::default();
         }
     }
     Ok(record)
+}
+
+/// Of two imported versions of a key, the one with the greater stamp wins, in whatever order they arrive. Any version that a
+/// coordinator makes beats both, so nothing may expire or be purged in a keyspace until its restore is complete.
+fn ballot_of(stamp: Stamp) -> CasBallot {
+    CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process: Nonce(stamp.0), sequel: 0 }
+}
+
+/// The record that gives a key this image. It is the same that [`restored`] makes of a version with that image.
+pub fn of_image(image: &Image) -> Record {
+    let Image { stamp, payload, kind, expires_at } = image.clone();
+    let register = Register { stamp, payload, kind, expires_at, ..Register::ABSENT };
+    let version =
+        CasVersion { ballot: ballot_of(stamp), is_vote: false, register, receipts: Receipts::default() };
+    Record::Cas(Arc::new(version))
 }
 
 /// The same record with a hash in place of each value. It must never be stored.

@@ -1,0 +1,3 @@
+//! The history of a `cas` keyspace.
+
+pub mod cut;
