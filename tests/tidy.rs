@@ -58,8 +58,9 @@ const LAYERS: [(&str, u8); 35] = [
     ("program", 10),
 ];
 
-/// Imports within one layer that are wanted: the shape of a machine speaks of time, a word of the vocabulary.
-const WITHIN_A_LAYER: [(&str, &str); 1] = [("machine", "types")];
+/// Imports within one layer that are wanted: the shape of a machine speaks of time, a word of the vocabulary, and the cluster map
+/// has the stamp at which each history begins.
+const WITHIN_A_LAYER: [(&str, &str); 2] = [("machine", "types"), ("ring", "version")];
 
 /// Names that one place alone may use: the start of the resolved path, and where it is allowed.
 const CONFINED: [(&str, &[&str]); 10] = [

@@ -180,16 +180,21 @@ impl Edit {
         if let Some(change) = &update.site {
             Arc::make_mut(&mut modes).change_site(old.id, change);
         }
-        if new == old && audit.is_none() && modes == map.modes {
+        let mut access = (*map.access).clone();
+        access.audited.extend(audit.map(|audit| (old.id, audit)));
+        access.audited.retain(|_, audit| *audit != Audited::Off);
+        let mut next = ClusterMap { modes, ..map.with_access(access)? };
+        if let Some(history) = &update.modes.history {
+            let changed = next.update_history(&new, history, false);
+            changed.map_err(|error| if self.may_be_made() { KeyspaceError::InDoubt } else { error })?;
+        }
+        if new == old && audit.is_none() && next.modes == map.modes {
             return Ok(Next::Done(old, map.version));
         }
         if self.doubt.is_some() {
             return Err(KeyspaceError::InDoubt);
         }
-        let mut access = (*map.access).clone();
-        access.audited.extend(audit.map(|audit| (old.id, audit)));
-        access.audited.retain(|_, audit| *audit != Audited::Off);
-        let mut next = ClusterMap { modes, ..map.with_access(access)? };
+        next.check_closing(map, &old)?;
         next.keyspaces.iter_mut().filter(|keyspace| keyspace.id == new.id).for_each(|k| *k = new.clone());
         next.check_modes()?;
         next.plans.keep_quorums(&old, &new);
@@ -209,14 +214,7 @@ impl Edit {
         // The keyspace still exists, so no earlier proposal of this change was decided.
         let is_default = name == DEFAULT_KEYSPACE;
         let mut next = if is_default { map.with_successor(&old)? } else { map.next_version()? };
-        next.keyspaces.retain(|keyspace| keyspace.id != old.id);
-        next.layout.owners.remove(old.id);
-        Arc::make_mut(&mut next.modes).forget(old.id);
-        Arc::make_mut(&mut next.access).forget(old.id);
-        if let Some(change) = &mut next.plans.change {
-            change.quorums.remove(&old.id);
-        }
-        next.plans.staged.retain(|staged| !matches!(staged, StagedChange::Replicas(id, _) if *id == old.id));
+        next.remove_keyspace(old.id);
         assert_eq!(
             next.keyspaces.len() + 1,
             map.keyspaces.len() + usize::from(is_default),
@@ -227,6 +225,18 @@ impl Edit {
 }
 
 impl ClusterMap {
+    /// Removes a keyspace and all that names it from this map, which is not proposed yet.
+    pub(super) fn remove_keyspace(&mut self, id: KeyspaceId) {
+        self.keyspaces.retain(|keyspace| keyspace.id != id);
+        self.layout.owners.remove(id);
+        Arc::make_mut(&mut self.modes).forget(id);
+        Arc::make_mut(&mut self.access).forget(id);
+        if let Some(change) = &mut self.plans.change {
+            change.quorums.remove(&id);
+        }
+        self.plans.staged.retain(|staged| !matches!(staged, StagedChange::Replicas(of, _) if *of == id));
+    }
+
     /// The next map, in which an empty keyspace has the name, the settings and the rights of `old`, and is closed like it. The
     /// caller must remove `old`.
     fn with_successor(&self, old: &Keyspace) -> Result<ClusterMap, KeyspaceError> {
@@ -240,6 +250,7 @@ impl ClusterMap {
         };
         let mut map = self.clone();
         map.keyspaces.iter_mut().filter(|keyspace| keyspace.id == id).for_each(|old| old.name.clear());
+        map.histories_mut().close_log_of(id);
         let modes = ModesUpdate { restoring: Some(restoring), ..ModesUpdate::default() };
         let mut next = map.with_keyspace(NewKeyspace {
             name,

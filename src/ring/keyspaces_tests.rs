@@ -62,7 +62,7 @@ fn an_update_changes_only_the_given_settings() {
 
 #[test]
 fn a_closed_default_is_replaced_by_one_with_the_same_settings() {
-    let modes = ModesUpdate { feed: Some(true), restoring: Some("restore".into()), table: None };
+    let modes = ModesUpdate { feed: Some(true), restoring: Some("restore".into()), ..ModesUpdate::default() };
     let close = KeyspaceUpdate { r: Some(3), audit: Some(Audited::All), modes, ..KeyspaceUpdate::default() };
     let map = ClusterMap { level: crate::ring::release::ReleaseLevel(6), ..boot() };
     let closed = after(&map, &mut Edit::new(KeyspaceChange::Update("default".into(), close), None));

@@ -274,6 +274,15 @@ impl ClusterMap {
 
     /// The next version of this map, with one more keyspace.
     pub fn with_keyspace(&self, spec: NewKeyspace) -> Result<ClusterMap, KeyspaceError> {
+        let mut map = self.next_version()?;
+        map.add_keyspace(spec)?;
+        map.check_modes()?;
+        Ok(map)
+    }
+
+    /// Adds a keyspace to this map, which is not proposed yet. It gets the next id, and a volume that its history needs the one after.
+    /// The modes must be checked afterwards.
+    pub(super) fn add_keyspace(&mut self, spec: NewKeyspace) -> Result<(), KeyspaceError> {
         if let Some(keyspace) = self.keyspace(&spec.name) {
             return Err(KeyspaceError::Exists(keyspace.clone()));
         }
@@ -285,20 +294,24 @@ impl ClusterMap {
         let modes = spec.modes.clone();
         let keyspace = spec.resolve(id, self.layout.members.len())?;
         self.check_level_for(&keyspace)?;
-        Invalid::check_max("keyspace", self.keyspaces.len() + 1, limits::KEYSPACES_MAX, "keyspaces")?;
-        let mut map = self.clone();
-        map.version = MapVersion(self.version.0.saturating_add(1));
+        let count = self.counted_keyspaces() + usize::from(!keyspace.is_volume());
+        Invalid::check_max("keyspace", count, limits::KEYSPACES_MAX, "keyspaces")?;
         let used_up = || Invalid::new("keyspace", "all keyspace ids are used up");
-        map.next_keyspace = self.next_keyspace.max(KeyspaceId(id.0.checked_add(1).ok_or_else(used_up)?));
-        map.place_keyspace(&keyspace)?;
-        map.keyspaces.push(keyspace);
-        map.modes = self.modes.updated(id, &modes, map.version);
-        map.check_modes()?;
-        Ok(map)
+        self.next_keyspace = self.next_keyspace.max(KeyspaceId(id.0.checked_add(1).ok_or_else(used_up)?));
+        self.place_keyspace(&keyspace)?;
+        self.keyspaces.push(keyspace.clone());
+        self.modes = self.modes.updated(id, &modes, self.version);
+        modes.history.map_or(Ok(()), |update| self.update_history(&keyspace, &update, true))
+    }
+
+    /// Volumes have a limit of their own, so that the keyspaces of users can't keep a history from getting its next one.
+    fn counted_keyspaces(&self) -> usize {
+        self.keyspaces.iter().filter(|keyspace| !keyspace.is_volume()).count()
     }
 
     pub(super) fn check_modes(&self) -> Result<(), Invalid> {
-        self.modes.check(self.level, self.version, &self.keyspaces)
+        self.modes.check(self.level, self.version, &self.keyspaces)?;
+        self.check_histories()
     }
 
     /// Refuses a keyspace that nodes of an older release could not read.
@@ -425,7 +438,7 @@ impl ClusterMap {
                 }
             }
         }
-        Invalid::check_max("keyspaces", self.keyspaces.len(), limits::KEYSPACES_MAX, "keyspaces")?;
+        Invalid::check_max("keyspaces", self.counted_keyspaces(), limits::KEYSPACES_MAX, "keyspaces")?;
         let names: BTreeSet<&String> = self.keyspaces.iter().map(|keyspace| &keyspace.name).collect();
         let sorted = self.keyspaces.is_sorted_by(|a, b| a.id < b.id);
         if names.len() < self.keyspaces.len() || !sorted {

@@ -18,10 +18,10 @@ use crate::types::policy::{Conflicts, Keyspace};
 /// The name and the field of the index that finds the records of unfinished transactions.
 pub const UNFINISHED: &str = "unfinished";
 /// The ledger has at least this many replicas if there are enough nodes, like a keyspace with the default settings.
-const USUAL_REPLICAS: u8 = 3;
+pub(super) const USUAL_REPLICAS: u8 = 3;
 
 /// The number of replicas that a keyspace has after this change.
-fn planned(change: &Change, keyspace: &Keyspace) -> u8 {
+pub(super) fn planned(change: &Change, keyspace: &Keyspace) -> u8 {
     change.quorums.get(&keyspace.id).map_or(keyspace.n, |quorum| quorum.n)
 }
 
@@ -33,8 +33,7 @@ impl ClusterMap {
         }
         self.level.require(Feature::Transactions)?;
         let change = self.plans.change.clone().unwrap_or_default();
-        // The ledger must fit the members before the change, and those after it.
-        let settled = self.layout.members.len().saturating_sub(change.added.len().max(change.leaving.len()));
+        let settled = usize::from(self.settled_members(&change));
         let mut next = self.with_keyspace(NewKeyspace {
             name: LEDGER.into(),
             conflicts: Conflicts::Cas,
@@ -58,6 +57,12 @@ impl ClusterMap {
             next.version,
         )?;
         Ok(Some(next))
+    }
+
+    /// The most replicas of a new internal keyspace. It must fit the members before the change, and those after it.
+    pub(super) fn settled_members(&self, change: &Change) -> u8 {
+        let settled = self.layout.members.len().saturating_sub(change.added.len().max(change.leaving.len()));
+        u8::try_from(settled).unwrap_or(u8::MAX)
     }
 
     /// Refuses a keyspace that was created with more replicas than the ledger has.
@@ -90,7 +95,7 @@ impl ClusterMap {
 
     /// The ledger itself counts too, so it shrinks only if an operator or the number of nodes demands it.
     fn ledger_replicas(&self, nodes: usize, replicas_of: impl Fn(&Keyspace) -> u8) -> u8 {
-        let served = self.keyspaces.iter().filter(|of| of.conflicts == Conflicts::Cas);
+        let served = self.keyspaces.iter().filter(|of| of.conflicts == Conflicts::Cas && !of.is_volume());
         served.map(replicas_of).fold(USUAL_REPLICAS, u8::max).min(u8::try_from(nodes).unwrap_or(u8::MAX))
     }
 }

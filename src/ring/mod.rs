@@ -19,7 +19,7 @@
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
 //! a second time. [`aside`] decides whether a node may give up a damaged storage.
 //! [`served`] says which partitions serve clients now, and `votes.rs` whether a next map can be decided. [`history`] says
-//! what the latest maps have changed.
+//! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
 //!
 //! **Releases.** [`release`] says which protocol and which formats the nodes of a cluster can use, and [`upgrade`] when
 //! all of them are ready for newer ones.
@@ -47,7 +47,9 @@ pub mod decree;
 mod flow;
 mod format;
 pub mod founding;
+pub mod histories;
 pub mod history;
+pub mod history_uses;
 pub mod joining;
 pub mod keyspaces;
 pub mod layout;
@@ -67,4 +69,5 @@ pub mod sites;
 mod tables;
 pub mod transition;
 pub mod upgrade;
+pub mod volumes;
 mod votes;

@@ -1,11 +1,14 @@
 //! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
 //! indexes from level 8 on, their sites from level 10 on, and the schemas of DynamoDB tables from level 12 on.
+//! Level 14 adds their histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::histories::Histories;
+use super::history_uses::HistoryUpdate;
 use super::release::{Feature, ReleaseLevel};
 use super::sites::{self, SiteChange, Sites};
 use super::tables;
@@ -34,6 +37,9 @@ pub struct Modes {
     /// The keyspaces that are DynamoDB tables. In the encoded map they follow the sites.
     #[serde(skip)]
     pub tables: BTreeMap<KeyspaceId, Arc<Table>>,
+    /// The encoded map has them in a section of their own.
+    #[serde(skip)]
+    pub histories: Histories,
 }
 
 /// A change of one keyspace's indexes.
@@ -62,10 +68,11 @@ pub struct ModesUpdate {
     pub restoring: Option<String>,
     /// The whole schema, if the keyspace is a DynamoDB table.
     pub table: Option<Arc<Table>>,
+    pub history: Option<HistoryUpdate>,
 }
 
 impl Modes {
-    /// The modes of the map with this `version`.
+    /// The modes of the map with this `version`. The history is left to `src/ring/history_uses.rs`, because it may need a keyspace.
     pub fn updated(&self, keyspace: KeyspaceId, update: &ModesUpdate, version: MapVersion) -> Arc<Modes> {
         let mut next = self.clone();
         match update.feed {
@@ -86,12 +93,13 @@ impl Modes {
 
     /// Removes all modes of a keyspace that is dropped.
     pub(super) fn forget(&mut self, keyspace: KeyspaceId) {
-        let Modes { feeds, restoring, indexes, sites, tables } = self;
+        let Modes { feeds, restoring, indexes, sites, tables, histories } = self;
         feeds.remove(&keyspace);
         restoring.remove(&keyspace);
         indexes.remove(&keyspace);
         sites.remove(&keyspace);
         tables.remove(&keyspace);
+        histories.close_log_of(keyspace);
     }
 
     /// Adds the tables of an encoded map, after its indexes.
@@ -186,6 +194,9 @@ impl Modes {
     ) -> Result<(), Invalid> {
         self.check_tables(level, keyspaces)?;
         self.check_indexes(level, version)?;
+        if self.histories != Histories::default() {
+            level.require(Feature::History)?;
+        }
         if *self != Modes::default() {
             level.require(Feature::Feeds)?;
         }

@@ -99,6 +99,8 @@ pub struct Brings {
     pub extended_tables: bool,
     /// Whether no node has to build an index that is created together with its keyspace (`src/node/store/index.rs`).
     pub ready_indexes: bool,
+    /// Whether keyspaces can have histories, with their outboxes, volumes and peer requests (`src/history/mod.rs`).
+    pub history: bool,
 }
 
 impl ReleaseLevel {
@@ -157,6 +159,7 @@ impl ReleaseLevel {
             large_transactions: level >= 14,
             extended_tables: level >= 14,
             ready_indexes: level >= 14,
+            history: level >= 14,
         }
     }
 }
@@ -190,6 +193,7 @@ pub enum Feature {
     LargeTransactions,
     WholeBackups,
     ExtendedTables,
+    History,
 }
 
 impl Feature {
@@ -209,6 +213,7 @@ impl Feature {
         Feature::LargeTransactions,
         Feature::WholeBackups,
         Feature::ExtendedTables,
+        Feature::History,
     ];
 
     /// The name that refusals and `status` give the feature, and whether a cluster of this level has it.
@@ -231,6 +236,7 @@ impl Feature {
             Feature::ExtendedTables => {
                 ("tables with SSESpecification or multi-attribute index keys", brings.extended_tables)
             }
+            Feature::History => ("histories and streams", brings.history),
         }
     }
 }

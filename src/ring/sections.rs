@@ -36,6 +36,7 @@ const TABLES: u8 = 8;
 const SIGNING_KEYS: u8 = 9;
 /// The tables whose schemas only JSON can hold. They are not in [`TABLES`].
 const EXTENDED_TABLES: u8 = 10;
+const HISTORIES: u8 = 11;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -55,7 +56,7 @@ impl Sections {
 
 /// Appends the body of a map to `head`.
 pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8>> {
-    let Modes { feeds, restoring, indexes, sites, tables } = &*map.modes;
+    let Modes { feeds, restoring, indexes, sites, tables, histories } = &*map.modes;
     let mut sections = Sections([(BASE, postcard::to_stdvec(map)?.into())].into());
     if let Some(change) = &map.plans.change {
         sections.put(FORMER, &change.former)?;
@@ -71,6 +72,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(EXTENDED_TABLES, &BTreeMap::from_iter(extended))?;
     sections.put(TABLES, &plain)?;
     sections.put(SIGNING_KEYS, &map.access.signing_keys)?;
+    sections.put(HISTORIES, histories)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -90,6 +92,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         indexes: sections.get(INDEXES)?,
         sites: sections.get(SITES)?,
         tables: BTreeMap::new(),
+        histories: sections.get(HISTORIES)?,
     };
     let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
     for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {

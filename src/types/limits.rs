@@ -375,6 +375,21 @@ pub const SWEEP_REST_MAX: Duration = Duration::from_secs(1);
 /// A background job whose oldest work has been due for this long does not rest any more.
 pub const BACKLOG_URGENT: Duration = Duration::from_secs(5);
 
+/// For how long histories keep their changes, unless an operator says otherwise. DynamoDB's streams do the same.
+pub const HISTORY_WINDOW: Duration = Duration::from_secs(24 * 3_600);
+/// The shortest window. Each quarter of it changes the cluster map three times.
+pub const HISTORY_WINDOW_MIN: Duration = Duration::from_secs(3_600);
+/// The longest window, as for DynamoDB's point-in-time recovery.
+pub const HISTORY_WINDOW_MAX: Duration = Duration::from_secs(35 * 24 * 3_600);
+/// The usual number of shards of a history.
+pub const HISTORY_SHARDS: u16 = 4;
+/// The most shards of a history. A sequence number has three digits for the shard.
+pub const HISTORY_SHARDS_MAX: u16 = 256;
+/// The most bytes that logs and streams take in the cluster map, which is always sent whole. That is room for about 4 000 streams.
+pub const HISTORY_MAP_BYTES: usize = 1 << 20;
+/// The most volumes. About six are usual. After the window was lengthened, the earlier ones stay for the new window too.
+pub const VOLUMES_MAX: usize = 32;
+
 /// The most indexes of a keyspace. Each one parses the old and the new value of a put.
 pub const INDEXES_OF_KEYSPACE: usize = 8;
 /// The most indexes in a cluster map, which is always sent as a whole.

@@ -16,6 +16,7 @@ pub mod ids;
 pub mod index;
 pub mod key;
 pub mod limits;
+pub mod log_position;
 pub mod policy;
 pub mod sizes;
 pub mod time;

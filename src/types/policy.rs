@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::{Invalid, quoted};
 use super::ids::KeyspaceId;
 use super::limits;
+use super::log_position::VolumeNumber;
 
 /// What happens when several writes of one key are concurrent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -155,11 +156,25 @@ pub struct Keyspace {
 
 /// The name of the keyspace with the decisions of transactions. No request can name it, because `@` is not allowed in names.
 pub const LEDGER: &str = "@transactions";
+/// The names of the keyspaces with the pages of histories begin with this.
+pub const VOLUME_PREFIX: &str = "@history-";
+
+pub fn volume_name(number: VolumeNumber) -> String {
+    format!("{VOLUME_PREFIX}{number}")
+}
 
 impl Keyspace {
     /// Whether only nodes use it. Lists of keyspaces and backups leave it out.
     pub fn is_internal(&self) -> bool {
+        self.is_ledger() || self.is_volume()
+    }
+
+    pub fn is_ledger(&self) -> bool {
         self.name == LEDGER
+    }
+
+    pub fn is_volume(&self) -> bool {
+        self.name.starts_with(VOLUME_PREFIX)
     }
 
     /// Checks that the policy is consistent and possible in a cluster with this number of nodes. The error

@@ -64,7 +64,7 @@ fn parse_grpc_timeout(text: &str) -> Option<Duration> {
 
 fn modes(feed: Option<bool>, restoring: Option<String>) -> Result<ModesUpdate, Invalid> {
     restoring.iter().filter(|name| !name.is_empty()).try_for_each(|name| check_name("restoring", name))?;
-    Ok(ModesUpdate { feed, restoring, table: None })
+    Ok(ModesUpdate { feed, restoring, ..ModesUpdate::default() })
 }
 
 /// Validates the request for a new keyspace.

@@ -60,7 +60,7 @@ impl Consensus {
     ) -> Result<Decision, Failure> {
         // The records of transactions may use the reserve of a full disk.
         if let Some(write) = command.write()
-            && !route.keyspace.is_internal()
+            && !route.keyspace.is_ledger()
             && let Some(bytes) = write.mutation.room()
         {
             self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
@@ -300,7 +300,7 @@ impl RunningKey {
         }
         self.report = PollReport::default();
         let full =
-            if self.route.keyspace.is_internal() { None } else { self.consensus.full_replicas(&self.route) };
+            if self.route.keyspace.is_ledger() { None } else { self.consensus.full_replicas(&self.route) };
         let has_room = full.is_none();
         if !self.machine.is_retreating() {
             self.full = full.unwrap_or_default();

@@ -187,6 +187,6 @@ impl Writer {
             return Some(Share::Reads);
         }
         let (_, keyspace) = schema::split_range(storage_key)?;
-        self.map.borrow().keyspace_by_id(keyspace)?.is_internal().then_some(Share::Ledger)
+        self.map.borrow().keyspace_by_id(keyspace)?.is_ledger().then_some(Share::Ledger)
     }
 }

@@ -273,6 +273,7 @@ impl ClusterMap {
         next.replace_members(members);
         next.plans.voteless.extend(&change.added);
         next.resize_ledger(&mut change);
+        next.resize_volumes(&mut change);
         next.separate(&change.quorums);
         next.place_tables(&change, &heirs)?;
         next.plans.change = Some(change);

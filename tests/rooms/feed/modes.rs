@@ -35,7 +35,8 @@ fn modes_follow_their_updates_and_only_they_need_format_5() {
             let name = pick(&mut random, &["a", "b"]);
             let feed = pick(&mut random, &[None, Some(true), Some(false)]);
             let restoring = pick(&mut random, &[None, Some(""), Some("one")]);
-            let modes = ModesUpdate { feed, restoring: restoring.map(String::from), table: None };
+            let modes =
+                ModesUpdate { feed, restoring: restoring.map(String::from), ..ModesUpdate::default() };
             let change = match map.keyspace(name) {
                 None => create(name, modes),
                 Some(_) if random.random_bool(0.2) => KeyspaceChange::Drop(name.into()),
@@ -72,8 +73,8 @@ fn modes_follow_their_updates_and_only_they_need_format_5() {
 #[test]
 fn modes_are_refused_below_level_6() {
     for modes in [
-        ModesUpdate { feed: Some(true), restoring: None, table: None },
-        ModesUpdate { feed: None, restoring: Some("one".into()), table: None },
+        ModesUpdate { feed: Some(true), restoring: None, ..ModesUpdate::default() },
+        ModesUpdate { feed: None, restoring: Some("one".into()), ..ModesUpdate::default() },
     ] {
         for change in [create("b", modes.clone()), update("a", modes)] {
             for level in (1..6).map(ReleaseLevel) {

@@ -34,7 +34,7 @@ fn map_with(conflicts: Conflicts, level: u32) -> ClusterMap {
 }
 
 fn update(site: Option<SiteChange>, feed: Option<bool>) -> KeyspaceChange {
-    let modes = ModesUpdate { feed, restoring: None, table: None };
+    let modes = ModesUpdate { feed, restoring: None, ..ModesUpdate::default() };
     KeyspaceChange::Update("a".into(), KeyspaceUpdate { site, modes, ..KeyspaceUpdate::default() })
 }
 

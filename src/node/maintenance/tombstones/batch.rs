@@ -42,7 +42,7 @@ fn sort(
     if map.has_dropped(tree.keyspace) {
         return Sorted { stale: entries.to_vec(), ..Sorted::default() };
     }
-    let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
+    let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_ledger());
     let epoch = map.owners_of(tree).map(|owners| owners.epoch);
     let mut sorted = Sorted::default();
     for entry @ DeadEntry { listed_at, storage_key } in entries {

@@ -50,7 +50,7 @@ impl ReaperParts {
         let waits_for = BTreeSet::from_iter(
             voters.nodes.into_iter().filter(|node| stalled.contains(node) || !self.can_vote(*node)),
         );
-        let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_internal());
+        let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_ledger());
         let outlasts = if is_ledger { Outlasts::Repeats } else { Outlasts::Messages };
         let until = if waits_for.is_empty() {
             self.committer.probations().lock().cutoff(tree.keyspace, outlasts)

@@ -1,0 +1,303 @@
+//! What the cluster map says about histories: their logs, the uses of each log, and the volumes that have their pages.
+//! `src/history/mod.rs` explains the protocol.
+//!
+//! A *log* is the history of one keyspace from switching on to switching off. It serves three *uses*: an operator's `--history`, a table's
+//! stream, and a table's recovery. It closes with its last use, and stays listed until its last volume is dropped.
+//! `src/ring/history_uses.rs` changes the uses, and `src/ring/volumes.rs` the volumes.
+//!
+//! Invariants, which the decoder checks:
+//! 1. The volumes have consecutive numbers, up to the newest one. There are volumes exactly if there are logs.
+//! 2. A log is closed exactly if it has no use. One that is not closed is the newest log of an existing `cas` keyspace.
+//! 3. While a restore fills a keyspace, its log is not `Open`, because imports are no changes.
+//! 4. Only the last stream of a log can be open.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::ClusterMap;
+use super::partition::Partitions;
+use crate::dynamodb::keys::KeySchema;
+use crate::types::error::Invalid;
+use crate::types::ids::{KeyspaceId, LogId, PartitionId};
+use crate::types::limits::{
+    HISTORY_MAP_BYTES, HISTORY_SHARDS_MAX, HISTORY_WINDOW, HISTORY_WINDOW_MAX, HISTORY_WINDOW_MIN,
+    VOLUMES_MAX,
+};
+use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
+use crate::types::policy::{Conflicts, check_long_name, volume_name};
+use crate::types::time::{WallMs, millis};
+use crate::types::units::{self, TIMES};
+use crate::version::hlc::Stamp;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Histories {
+    /// `None` stands for [`HISTORY_WINDOW`].
+    pub window_ms: Option<u64>,
+    pub logs: BTreeMap<LogId, Log>,
+    pub volumes: BTreeMap<VolumeNumber, Volume>,
+    /// The last number that was given. It outlives the volumes, so that an old sequence number never names a new change.
+    pub newest_volume: VolumeNumber,
+}
+
+/// An internal keyspace with the pages that all logs have filed in a quarter of the window.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    pub keyspace: KeyspaceId,
+    pub created: WallMs,
+    /// When each open shard was found to have a page in a later volume. The volume's age counts from then.
+    pub sealed: Option<WallMs>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Log {
+    pub keyspace: KeyspaceId,
+    /// The name of the keyspace, which outlives its drop.
+    pub name: String,
+    /// Their number divides that of the partitions.
+    pub shards: u16,
+    pub created: WallMs,
+    pub first_volume: VolumeNumber,
+    pub state: LogState,
+    /// Whether an operator has asked for it, with `--history`.
+    pub is_wanted: bool,
+    pub recovery: Option<Recovery>,
+    /// The oldest first.
+    pub streams: Vec<Stream>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogState {
+    /// Changes are filed, but a write from before the log may still take effect without an entry.
+    Enabling,
+    /// The volumes have each change with a stamp above `since`. `wall` is the time that corresponds to it, which differs if stamps have
+    /// run ahead of the time. Both advance when a volume is dropped.
+    Open { since: Stamp, wall: WallMs },
+    /// Each shard ends at its first absent page, in `last_volume` at the latest.
+    Closed { last_volume: VolumeNumber },
+}
+
+/// DynamoDB's point-in-time recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    /// When it was switched on. An update of `days` does not change it.
+    pub since: WallMs,
+    /// The `RecoveryPeriodInDays`, if it was given.
+    pub days: Option<u8>,
+}
+
+/// A DynamoDB stream: a view of a log between two positions of each shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    /// It is the stream's label, and differs from those of all other streams of tables with this name.
+    pub created: WallMs,
+    pub view: StreamView,
+    /// The key of the table, which outlives its deletion.
+    pub key: KeySchema,
+    /// One for each shard. Empty if the stream begins with the log.
+    pub begins: Vec<LogPosition>,
+    pub ended: Option<StreamEnd>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StreamEnd {
+    /// One for each shard. Empty if the stream ends with the log, which is closed then.
+    pub ends: Vec<LogPosition>,
+}
+
+/// DynamoDB's `StreamViewType`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StreamView {
+    KeysOnly,
+    NewImage,
+    OldImage,
+    NewAndOldImages,
+}
+
+impl Histories {
+    /// For how long changes are kept at least.
+    pub fn window(&self) -> Duration {
+        self.window_ms.map_or(HISTORY_WINDOW, Duration::from_millis)
+    }
+
+    /// The log that takes the changes of a keyspace. It is `Enabling` or `Open`.
+    pub fn open_log(&self, keyspace: KeyspaceId) -> Option<(LogId, &Log)> {
+        self.open_logs().find(|(_, log)| log.keyspace == keyspace)
+    }
+
+    /// All logs that are `Enabling` or `Open`, the newest first.
+    pub fn open_logs(&self) -> impl Iterator<Item = (LogId, &Log)> + Send {
+        self.logs.iter().rev().map(|(id, log)| (*id, log)).filter(|(_, log)| !log.is_closed())
+    }
+
+    /// The log may be closed, and its keyspace dropped.
+    pub fn newest_log_named(&self, name: &str) -> Option<(LogId, &Log)> {
+        self.logs.iter().rev().map(|(id, log)| (*id, log)).find(|(_, log)| log.name == name)
+    }
+
+    /// The first page of each shard that is not dropped.
+    pub fn start_of(&self, log: &Log) -> PageId {
+        let oldest = self.volumes.keys().next().copied().unwrap_or_default();
+        PageId::first_of(oldest.max(log.first_volume))
+    }
+
+    /// The least stamp to which the keyspace can be restored. `None` unless the log is `Open`.
+    pub fn earliest(&self, log: &Log) -> Option<Stamp> {
+        log.beginning().map(|(stamp, _)| stamp)
+    }
+
+    /// The same as a time, for users.
+    pub fn earliest_time(&self, log: &Log) -> Option<WallMs> {
+        log.beginning().map(|(_, wall)| wall)
+    }
+
+    /// An upper bound for the encoded logs. It has room for the ends of open streams, so that closing never meets the limit.
+    fn bytes(&self) -> usize {
+        let of_log = |log: &Log| {
+            let of_stream = |stream: &Stream| {
+                let sort = stream.key.sort.as_ref().map_or(0, |sort| sort.name.len());
+                32 + stream.key.partition.name.len() + sort + 30 * usize::from(log.shards)
+            };
+            80 + log.name.len() + log.streams.iter().map(of_stream).sum::<usize>()
+        };
+        self.logs.values().map(of_log).sum()
+    }
+}
+
+impl Log {
+    pub fn is_closed(&self) -> bool {
+        matches!(self.state, LogState::Closed { .. })
+    }
+
+    pub fn open_stream(&self) -> Option<&Stream> {
+        self.streams.last().filter(|stream| stream.ended.is_none())
+    }
+
+    pub fn all_shards(&self) -> impl Iterator<Item = Shard> + use<> {
+        (0..self.shards).map(Shard)
+    }
+
+    pub fn shard_of(&self, partitions: Partitions, partition: PartitionId) -> Shard {
+        // The result is at most the id of the partition.
+        Shard((u32::from(partition.0) / self.width(partitions)) as u16)
+    }
+
+    /// `shard` must be one of this log.
+    pub fn partitions_of(&self, partitions: Partitions, shard: Shard) -> RangeInclusive<PartitionId> {
+        let first = u32::from(shard.0) * self.width(partitions);
+        // There are at most 65 536 partitions, so their ids fit.
+        PartitionId(first as u16)..=PartitionId((first + self.width(partitions) - 1) as u16)
+    }
+
+    /// The number of partitions in each shard.
+    fn width(&self, partitions: Partitions) -> u32 {
+        partitions.count() / u32::from(self.shards)
+    }
+
+    fn beginning(&self) -> Option<(Stamp, WallMs)> {
+        match self.state {
+            LogState::Open { since, wall } => Some((since, wall)),
+            LogState::Enabling | LogState::Closed { .. } => None,
+        }
+    }
+
+    pub(super) fn has_use(&self) -> bool {
+        self.is_wanted || self.recovery.is_some() || self.open_stream().is_some()
+    }
+
+    /// Invariant 4, and the numbers of positions.
+    fn has_sound_streams(&self) -> bool {
+        let fits = |positions: &[LogPosition]| positions.len() == usize::from(self.shards);
+        let is_sound = |(index, stream): (usize, &Stream)| {
+            let is_last = index + 1 == self.streams.len();
+            let ends_well = match &stream.ended {
+                None => is_last,
+                Some(end) => fits(&end.ends) || (end.ends.is_empty() && self.is_closed()),
+            };
+            ends_well && (stream.begins.is_empty() || fits(&stream.begins))
+        };
+        self.streams.iter().enumerate().all(is_sound)
+    }
+}
+
+fn check_window(window_ms: u64) -> Result<(), Invalid> {
+    let allowed = millis(HISTORY_WINDOW_MIN)..=millis(HISTORY_WINDOW_MAX);
+    if allowed.contains(&window_ms) {
+        return Ok(());
+    }
+    let [given, least, most] =
+        [window_ms, *allowed.start(), *allowed.end()].map(|ms| units::show(ms, &TIMES));
+    Err(Invalid::new("window", format!("is {given}, must be from {least} to {most}")))
+}
+
+fn check_shards(shards: u16, partitions: Partitions) -> Result<(), Invalid> {
+    let count = partitions.count();
+    let most = count.min(HISTORY_SHARDS_MAX.into());
+    if shards.is_power_of_two() && u32::from(shards) <= most {
+        return Ok(());
+    }
+    let problem = format!("is {shards}, must divide the {count} partitions: a power of two from 1 to {most}");
+    Err(Invalid::new("shards", problem))
+}
+
+impl ClusterMap {
+    /// Checks the invariants and the limits. The errors that users can cause say what to do.
+    pub(super) fn check_histories(&self) -> Result<(), Invalid> {
+        let histories = &self.modes.histories;
+        check_window(millis(histories.window()))?;
+        if histories.bytes() > HISTORY_MAP_BYTES || histories.volumes.len() > VOLUMES_MAX {
+            let problem = "keeps too many histories and streams. Those that have ended are kept for the window, which \
+                           `quoral history keep` can shorten";
+            return Err(Invalid::new("cluster", problem));
+        }
+        if !self.has_sound_volumes() {
+            return Err(Invalid::new("volumes", "don't fit the keyspaces or the logs"));
+        }
+        let mut with_newer_log = BTreeSet::new();
+        for (id, log) in histories.logs.iter().rev() {
+            check_long_name("name", &log.name)?;
+            check_shards(log.shards, self.partitions)?;
+            let is_newest = with_newer_log.insert(log.keyspace);
+            if id.0 > self.version.0 || !(is_newest || log.is_closed()) || !self.is_sound_log(log) {
+                return Err(Invalid::new("history", format!("of {:?} is impossible", log.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 1. The keyspaces with the names of volumes are exactly those of the volumes.
+    fn has_sound_volumes(&self) -> bool {
+        let Histories { logs, volumes, newest_volume, .. } = &self.modes.histories;
+        let is_sound = |((number, volume), expected): ((&VolumeNumber, &Volume), u32)| {
+            let keyspace = self.keyspace_by_id(volume.keyspace);
+            number.0 == expected
+                && keyspace
+                    .is_some_and(|of| of.name == volume_name(*number) && of.conflicts == Conflicts::Cas)
+        };
+        *newest_volume <= VolumeNumber::LAST
+            && logs.is_empty() == volumes.is_empty()
+            && volumes.len() == self.keyspaces.iter().filter(|keyspace| keyspace.is_volume()).count()
+            && !volumes.contains_key(&VolumeNumber(0))
+            && volumes.iter().rev().zip((0..=newest_volume.0).rev()).all(is_sound)
+    }
+
+    /// Invariants 2 to 4 for one log.
+    fn is_sound_log(&self, log: &Log) -> bool {
+        let histories = &self.modes.histories;
+        let keyspace = self.keyspace_by_id(log.keyspace);
+        let is_served =
+            keyspace.is_some_and(|of| of.name == log.name && of.conflicts == Conflicts::Cas) && log.has_use();
+        let fits_state = match log.state {
+            LogState::Enabling => is_served,
+            LogState::Open { .. } => is_served && !self.modes.restoring.contains_key(&log.keyspace),
+            LogState::Closed { last_volume } => {
+                !log.has_use()
+                    && log.first_volume <= last_volume
+                    && histories.volumes.contains_key(&last_volume)
+            }
+        };
+        fits_state && log.first_volume <= histories.newest_volume && log.has_sound_streams()
+    }
+}

@@ -1,0 +1,240 @@
+//! Changes the uses of a keyspace's history in the cluster map. The first use begins a log, and the end of the last one closes it.
+//!
+//! An update that the map already has changes nothing. So a proposal in doubt is recognised (`src/ring/keyspaces.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::histories::{Histories, Log, LogState, Recovery, Stream, StreamEnd, StreamView};
+use super::layout::{ClusterMap, KeyspaceError};
+use super::release::Feature;
+use crate::types::error::Invalid;
+use crate::types::ids::{KeyspaceId, LogId};
+use crate::types::limits::{HISTORY_SHARDS, HISTORY_WINDOW};
+use crate::types::log_position::{LogPosition, VolumeNumber};
+use crate::types::policy::{Conflicts, Keyspace};
+use crate::types::time::{WallMs, millis};
+use crate::version::hlc::Stamp;
+
+/// What is `None` stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HistoryUpdate {
+    pub now: WallMs,
+    /// For a new log. A log that is open can't get another number.
+    pub shards: Option<u16>,
+    /// The operator's `--history` or `--no-history`.
+    pub wanted: Option<bool>,
+    pub recovery: Option<Option<Recovery>>,
+    pub stream: Option<StreamUpdate>,
+}
+
+/// The positions are one for each shard of the open log, from a drain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StreamUpdate {
+    /// Changes nothing if a stream with this view is open. `begins` is empty if the keyspace has no open log.
+    Begin { view: StreamView, begins: Vec<LogPosition> },
+    /// Changes nothing if no stream is open. `ends` may be empty if the log has no other use.
+    End { ends: Vec<LogPosition> },
+}
+
+impl HistoryUpdate {
+    fn begins_a_use(&self) -> bool {
+        self.wanted == Some(true)
+            || matches!(self.recovery, Some(Some(_)))
+            || matches!(self.stream, Some(StreamUpdate::Begin { .. }))
+    }
+}
+
+impl Log {
+    /// Ends all uses.
+    fn close(&mut self, last_volume: VolumeNumber) {
+        self.is_wanted = false;
+        self.recovery = None;
+        if let Some(stream) = self.streams.last_mut() {
+            stream.ended.get_or_insert_default();
+        }
+        self.state = LogState::Closed { last_volume };
+    }
+
+    /// Refuses positions that were found for another log.
+    fn check_positions(&self, positions: &[LogPosition]) -> Result<(), Invalid> {
+        let is_own = |position: &LogPosition| position.page.volume >= self.first_volume;
+        if positions.len() == usize::from(self.shards) && positions.iter().all(is_own) {
+            return Ok(());
+        }
+        Err(Invalid::new("history", format!("of {:?} was changed in the meantime; try again", self.name)))
+    }
+}
+
+impl Histories {
+    /// Closes the log of a keyspace that is dropped.
+    pub(super) fn close_log_of(&mut self, keyspace: KeyspaceId) {
+        for log in self.logs.values_mut().filter(|log| log.keyspace == keyspace && !log.is_closed()) {
+            log.close(self.newest_volume);
+        }
+    }
+
+    /// The label for a new stream of a table. It is above the earlier ones, even if the clock was set back.
+    fn next_label(&self, name: &str, now: WallMs) -> WallMs {
+        let streams = self.logs.values().filter(|log| log.name == name).flat_map(|log| &log.streams);
+        streams.map(|stream| WallMs(stream.created.0.saturating_add(1))).fold(now, WallMs::max)
+    }
+}
+
+impl ClusterMap {
+    /// The next map, in which all histories keep their changes for `window`. `None` if they do so already.
+    pub fn with_history_window(&self, window: Duration) -> Result<Option<ClusterMap>, Invalid> {
+        self.level.require(Feature::History)?;
+        if millis(window) == millis(self.modes.histories.window()) {
+            return Ok(None);
+        }
+        let mut next = self.next_version()?;
+        next.histories_mut().window_ms = Some(millis(window)).filter(|ms| *ms != millis(HISTORY_WINDOW));
+        next.check_histories()?;
+        Ok(Some(next))
+    }
+
+    /// The next map, in which a log that is `Enabling` is `Open`. `None` if it has another state, or its keyspace is closed.
+    pub fn with_open_log(
+        &self,
+        id: LogId,
+        since: Stamp,
+        wall: WallMs,
+    ) -> Result<Option<ClusterMap>, Invalid> {
+        let mut next = self.next_version()?;
+        let Some(log) = next.histories_mut().logs.get_mut(&id) else { return Ok(None) };
+        if log.state != LogState::Enabling || self.modes.restoring.contains_key(&log.keyspace) {
+            return Ok(None);
+        }
+        log.state = LogState::Open { since, wall };
+        Ok(Some(next))
+    }
+
+    pub(super) fn histories_mut(&mut self) -> &mut Histories {
+        &mut Arc::make_mut(&mut self.modes).histories
+    }
+
+    /// Makes an update in this map, which is not proposed yet, and has the keyspace with its other modes. It must be checked afterwards.
+    /// `is_new` says whether this map creates the keyspace.
+    pub(super) fn update_history(
+        &mut self,
+        keyspace: &Keyspace,
+        update: &HistoryUpdate,
+        is_new: bool,
+    ) -> Result<(), KeyspaceError> {
+        let (id, mut log) = match self.modes.histories.open_log(keyspace.id) {
+            Some((id, log)) => (id, log.clone()),
+            None if update.begins_a_use() => self.begin_log(keyspace, update, is_new)?,
+            None if update.shards.is_some() => {
+                return Err(Invalid::new("shards", "can be given only together with a history").into());
+            }
+            None => return Ok(()),
+        };
+        if let Some(shards) = update.shards.filter(|shards| *shards != log.shards) {
+            let problem =
+                format!("is {shards}, but the history of {:?} has {} until it ends", log.name, log.shards);
+            return Err(Invalid::new("shards", problem).into());
+        }
+        log.is_wanted = update.wanted.unwrap_or(log.is_wanted);
+        if let Some(recovery) = update.recovery {
+            let since = log.recovery.map(|known| known.since);
+            log.recovery = recovery.map(|new| Recovery { since: since.unwrap_or(new.since), ..new });
+        }
+        if let Some(stream) = &update.stream {
+            self.update_stream(id, &mut log, stream, update.now)?;
+        }
+        if !log.has_use() {
+            log.close(self.modes.histories.newest_volume);
+        }
+        self.histories_mut().logs.insert(id, log);
+        Ok(())
+    }
+
+    /// Adds a volume if the log needs one. The caller adds the log.
+    fn begin_log(
+        &mut self,
+        keyspace: &Keyspace,
+        update: &HistoryUpdate,
+        is_new: bool,
+    ) -> Result<(LogId, Log), KeyspaceError> {
+        self.level.require(Feature::History)?;
+        let Keyspace { name, conflicts, .. } = keyspace;
+        if *conflicts != Conflicts::Cas {
+            let problem = format!(
+                "needs a `cas` keyspace, whose writes have one order, but {name:?} is `{conflicts}`. \
+                 A feed tells its changed keys: see `quoral watch`"
+            );
+            return Err(Invalid::new("history", problem).into());
+        }
+        let id = LogId(self.version.0);
+        if self.modes.histories.logs.contains_key(&id) {
+            return Err(Invalid::new("history", "can begin for only one keyspace at a time").into());
+        }
+        let is_empty = is_new && !self.modes.restoring.contains_key(&keyspace.id);
+        let open = LogState::Open { since: Stamp::at(update.now), wall: update.now };
+        let log = Log {
+            keyspace: keyspace.id,
+            name: name.clone(),
+            shards: update.shards.unwrap_or(HISTORY_SHARDS),
+            created: update.now,
+            first_volume: self.volume_for(keyspace, update.now)?,
+            state: if is_empty { open } else { LogState::Enabling },
+            is_wanted: false,
+            recovery: None,
+            streams: Vec::new(),
+        };
+        Ok((id, log))
+    }
+
+    fn update_stream(
+        &self,
+        id: LogId,
+        log: &mut Log,
+        update: &StreamUpdate,
+        now: WallMs,
+    ) -> Result<(), Invalid> {
+        let refuse = |problem: &str| Invalid::new("stream", format!("{:?} {problem}", log.name));
+        match (update, log.open_stream()) {
+            (StreamUpdate::Begin { view, .. }, Some(open)) if open.view == *view => {}
+            (StreamUpdate::Begin { .. }, Some(_)) => return Err(refuse("has a stream with another view")),
+            (StreamUpdate::Begin { view, begins }, None) => {
+                let table =
+                    self.modes.tables.get(&log.keyspace).ok_or_else(|| refuse("is no DynamoDB table"))?;
+                let is_new_log = !self.modes.histories.logs.contains_key(&id);
+                if !is_new_log {
+                    log.check_positions(begins)?;
+                }
+                let created = self.modes.histories.next_label(&log.name, now);
+                let begins = if is_new_log { Vec::new() } else { begins.clone() };
+                log.streams.push(Stream {
+                    created,
+                    view: *view,
+                    key: table.key.clone(),
+                    begins,
+                    ended: None,
+                });
+            }
+            (StreamUpdate::End { .. }, None) => {}
+            (StreamUpdate::End { ends }, Some(_)) => {
+                if !ends.is_empty() || log.is_wanted || log.recovery.is_some() {
+                    log.check_positions(ends)?;
+                }
+                if let Some(stream) = log.streams.last_mut() {
+                    stream.ended = Some(StreamEnd { ends: ends.clone() });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to close a keyspace for a restore while it has a log, which would miss the imports. `before` is the map before this one.
+    pub(super) fn check_closing(&self, before: &ClusterMap, keyspace: &Keyspace) -> Result<(), Invalid> {
+        let is_closed = |map: &ClusterMap| map.modes.restoring.contains_key(&keyspace.id);
+        let has_log = |map: &ClusterMap| map.modes.histories.open_log(keyspace.id).is_some();
+        if is_closed(self) && !is_closed(before) && has_log(self) && has_log(before) {
+            let problem = "has a history, which would miss what a restore brings: switch it off, or restore to another name";
+            return Err(Invalid::new("keyspace", format!("{:?} {problem}", keyspace.name)));
+        }
+        Ok(())
+    }
+}
