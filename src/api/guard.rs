@@ -3,6 +3,8 @@
 //! The coordinator takes only [`Permitted`] requests, and the calls of operators need an [`AsAdmin`] or an [`AsMonitor`]. Only this
 //! file makes them, so a new call or front end can't forget the check. Each refusal goes to the audit log.
 
+mod history;
+
 use std::fmt::Display;
 use std::ops::Deref;
 use std::sync::Arc;

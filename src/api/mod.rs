@@ -7,6 +7,7 @@
 pub mod batch;
 pub mod feed;
 pub mod guard;
+pub mod history;
 pub mod index;
 pub mod operation;
 pub mod page;
@@ -28,6 +29,7 @@ use tokio::sync::mpsc;
 use self::batch::{BatchRequest, ItemOutcome};
 use self::feed::{CatchUpPage, CatchUpRequest, ImportRequest, Marks, SiteImport, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
+pub use self::history::HistoryHandler;
 use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
 pub use self::requests::{
@@ -238,7 +240,7 @@ pub trait RedisHandler: KvHandler {
 }
 
 /// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.
-pub trait TableHandler: IndexHandler + ClusterHandler {
+pub trait TableHandler: IndexHandler + HistoryHandler + ClusterHandler {
     /// Asks the other members for a newer cluster map, and returns the newest one.
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
     /// The names of a table's indexes that too few nodes have built for a query.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::batch::{BatchRequest, Item};
 use super::feed::{CatchUpRequest, ImportRequest, SiteImport, WatchRequest};
+use super::history::HistoryRead;
 use super::index::QueryRequest;
 use super::requests::{ExplainRequest, GetRequest, ScanRequest, WriteRequest};
 use super::transaction::{self, NamedKey, TransactGetRequest, TransactRequest};
@@ -152,6 +153,15 @@ impl WatchRequest {
     pub fn validate(self) -> Result<Valid<WatchRequest>, Invalid> {
         self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
         Ok(Valid(WatchRequest { keyspace: keyspace(self.keyspace)?, ..self }))
+    }
+}
+
+impl HistoryRead {
+    /// The shard and the positions are checked by the node.
+    pub fn validate(self) -> Result<Valid<HistoryRead>, Invalid> {
+        self.partition_key.iter().try_for_each(|key| check_partition_key(key))?;
+        let most = self.most.clamp(1, limits::SCAN_PAGE_ITEMS);
+        Ok(Valid(HistoryRead { most, timeout: self.timeout.min(limits::TIMEOUT_MAX), ..self }))
     }
 }
 

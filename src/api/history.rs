@@ -1,0 +1,126 @@
+//! Reads of the history of a keyspace (`src/history/mod.rs`). `proto/quoral/v1/history.proto` explains their fields.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::guard::{AsAdmin, AsMonitor};
+use super::valid::Valid;
+use super::{ChangeKeyspaceError, KvHandler};
+use crate::net::transport::BoxFuture;
+use crate::ring::histories::Log;
+use crate::security::login::Caller;
+use crate::types::error::Failure;
+use crate::types::ids::{LogId, NodeId};
+use crate::types::key::Key;
+use crate::types::log_position::{LogPosition, Shard};
+use crate::types::time::WallMs;
+use crate::version::cas::outbox::Change;
+use crate::version::hlc::Stamp;
+
+/// Where a reader wants to begin. If nothing fits, that is the end of the shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    Oldest,
+    /// Changes that wait to be filed come after it.
+    End,
+    /// The first change at or after this time that is still kept.
+    Time(WallMs),
+    /// No later than the first change with a greater stamp. It fails if such a change may have been dropped.
+    Above(Stamp),
+}
+
+/// Asks for the next changes of one shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HistoryRead {
+    pub log: LogId,
+    pub shard: Shard,
+    pub from: LogPosition,
+    /// Only the changes before it are returned.
+    pub until: Option<LogPosition>,
+    /// Only the changes of its rows are returned.
+    pub partition_key: Option<Bytes>,
+    /// The most changes. The limits of an answer hold too.
+    pub most: usize,
+    pub timeout: Duration,
+}
+
+/// It can have few changes, or none, although more follow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HistoryPage {
+    pub changes: Vec<(LogPosition, Key, Change)>,
+    pub next: LogPosition,
+    /// Whether nothing more is filed now, or `until` is reached.
+    pub is_at_end: bool,
+    /// Whether nothing will come either, because the log is closed or `until` is reached.
+    pub is_closed: bool,
+}
+
+impl HistoryPage {
+    /// Counts against the limits of the client.
+    pub fn bytes(&self) -> usize {
+        self.changes.iter().map(|(_, key, change)| change_bytes(key, change)).sum()
+    }
+}
+
+/// The length of the key and of both values.
+pub fn change_bytes(key: &Key, change: &Change) -> usize {
+    key.bytes() + change.old.bytes() + change.new.bytes()
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogView {
+    pub id: LogId,
+    pub log: Log,
+    /// The first time to which it can restore. `None` while it is being switched on.
+    pub earliest: Option<WallMs>,
+    /// The age of the oldest change that is not filed, among the nodes that answer. It is zero below about two seconds.
+    pub lag: Duration,
+    /// While it is being switched on: the members that don't answer.
+    pub waits_for: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HistoriesView {
+    pub window: Duration,
+    /// An estimate for one copy of all pages.
+    pub bytes: u64,
+    pub logs: Vec<LogView>,
+}
+
+/// Serves the readers of histories.
+///
+/// The first three calls need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They fail with
+/// [`Cause::FeedGap`](crate::types::error::Cause::FeedGap) if the log or the position is no longer kept.
+pub trait HistoryHandler: KvHandler {
+    /// It does not wait for new changes. A position beyond the end is invalid.
+    fn read_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<HistoryRead>,
+    ) -> BoxFuture<'a, Result<HistoryPage, Failure>>;
+
+    fn seek_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Shard,
+        start: Start,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<LogPosition, Failure>>;
+
+    /// Files all that was committed before the call, in one shard or in all. Returns the end of each of them after that.
+    fn drain_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Option<Shard>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<LogPosition>, Failure>>;
+
+    /// Asks the other members only if the cluster has a log.
+    fn histories(&self, by: AsMonitor) -> BoxFuture<'_, HistoriesView>;
+
+    /// Sets the window of all histories. Returns the version of the map that has it.
+    fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
+}
