@@ -20,7 +20,7 @@ mod manual;
 mod reader;
 
 /// Rooms and their layers. A room imports itself and rooms of a lower number.
-const LAYERS: [(&str, u8); 35] = [
+const LAYERS: [(&str, u8); 36] = [
     ("effort", 0),
     ("mailbox", 0),
     ("canary", 0),
@@ -35,6 +35,7 @@ const LAYERS: [(&str, u8); 35] = [
     ("gossip", 3),
     ("security", 3),
     ("storage", 3),
+    ("history", 4),
     ("replica", 4),
     ("antientropy", 4),
     ("hinted", 4),

@@ -19,8 +19,9 @@
 //! 5. [`consensus`] decides the versions of keys in `cas` keyspaces.
 //! 6. [`antientropy`] makes replicas equal, and [`maintenance`] cleans up the disk.
 //! 7. [`requests`] runs the requests of clients. [`rebalance`] copies records to the nodes that must have them.
-//! 8. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
-//! 9. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
+//! 8. [`history`] files the changes of `cas` keyspaces, and reads them.
+//! 9. [`service`] is the entrance: everything that clients, operators and other nodes may ask.
+//! 10. [`lifecycle`] makes all these parts from a configuration, starts them, and stops them.
 //!
 //! `ARCHITECTURE.md` follows a put and a get through these rooms.
 //!
@@ -32,7 +33,7 @@
 //! 2. Nothing is acknowledged or shown to a reader before it is durable, unless the node is configured with
 //!    `durability = "interval"`.
 //! 3. Background jobs give way to clients: they rest longer while [`admission`] is busy. They never use
-//!    [`requests`].
+//!    [`requests`]. Those of [`history`] are the exception, because writes wait for them.
 //! 4. Each job is given only the parts of the node that it uses, often as a struct like `ScrubParts`. No
 //!    object has everything.
 //! 5. Decisions are made by state machines in other modules, which can be tested without a node. The code
@@ -44,6 +45,7 @@ pub mod cluster;
 pub mod config;
 pub mod consensus;
 pub mod hinted;
+pub mod history;
 pub mod host;
 pub mod lifecycle;
 pub mod maintenance;

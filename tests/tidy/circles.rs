@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::reader::paths;
 
 /// The folders of `src/node` and their levels. A folder may import itself and folders of a lower level.
-const FOLDERS: [(&str, u8); 14] = [
+const FOLDERS: [(&str, u8); 15] = [
     ("host", 1),
     ("config", 1),
     ("admission", 2),
@@ -21,8 +21,9 @@ const FOLDERS: [(&str, u8); 14] = [
     ("maintenance", 6),
     ("rebalance", 7),
     ("requests", 7),
-    ("service", 8),
-    ("lifecycle", 9),
+    ("history", 8),
+    ("service", 9),
+    ("lifecycle", 10),
 ];
 
 /// The module that a file is, as a path from the root of its crate: `src/ring/mod.rs` is `["ring"]`.

@@ -43,6 +43,7 @@ use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
+use crate::node::history::History;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
 use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
@@ -250,7 +251,9 @@ impl Node {
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
         let unreached = watch::Sender::new(Some(joining::NOT_KNOWN.into()));
         let upgrade = watch::Sender::default();
+        let history = History::new(coordinator.clone());
         let service = Arc::new(NodeService {
+            history: history.clone(),
             guard: Arc::new(core.guard(config)),
             coordinator: coordinator.clone(),
             value_limit: config.limits.value_bytes,
@@ -279,6 +282,7 @@ impl Node {
         let (ahead, requests_ahead) = mpsc::unbounded_channel();
         let peers = Peers {
             ahead,
+            history: history.clone(),
             handshakes,
             redis_address: config.redis.advertise.clone(),
             ownership: Ownership::new(me.node, core.maps.clone()),
@@ -402,6 +406,7 @@ impl Node {
             clock: core.clock(),
             metrics: core.metrics.clone(),
         };
+        history.start(&node.tasks, &node.admission.subscribe());
         node.tasks.spawn("journals", trimmer.run());
         node.tasks.spawn("repairs", repairs.run());
         node.tasks.spawn("reaper", reaper.run());

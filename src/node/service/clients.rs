@@ -23,6 +23,7 @@ use crate::node::admission::Admitted;
 use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::gossip::GossipHandle;
 use crate::node::cluster::maps::Maps;
+use crate::node::history::History;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::node::requests::tracked::Tracked;
@@ -43,6 +44,8 @@ pub struct NodeService {
     pub guard: Arc<Guard>,
     /// Runs the requests of clients.
     pub coordinator: Arc<Coordinator>,
+    /// Files and reads the changes of keyspaces.
+    pub history: Arc<History>,
     /// The largest value in bytes, by the configuration.
     pub value_limit: usize,
     /// This node's part in repairs.

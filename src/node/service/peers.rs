@@ -30,6 +30,7 @@ use crate::node::antientropy::runs::Runs;
 use crate::node::cluster::decrees::EditFailure;
 use crate::node::cluster::maps::Maps;
 use crate::node::cluster::ownership::{Ownership, Role};
+use crate::node::history::History;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::hello::{Handshakes, OTHER_FOUNDING};
 use crate::node::rebalance::source::Source;
@@ -70,6 +71,8 @@ pub struct Peers {
     pub source: Arc<Source>,
     /// Runs the writes that other nodes forward.
     pub coordinator: Arc<Coordinator>,
+    /// Files the changes that other nodes report.
+    pub history: Arc<History>,
     /// The largest value in bytes, by the configuration.
     pub value_limit: usize,
     /// The cluster map.

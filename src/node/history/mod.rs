@@ -1,0 +1,30 @@
+//! Runs the histories of keyspaces. `src/history/mod.rs` has the protocol, and the numbers of its rules.
+//!
+//! - [`pages`] reads, finds and writes the pages in the volumes.
+
+pub mod pages;
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use crate::node::consensus::Consensus;
+use crate::node::host::tasks::Tasks;
+use crate::node::requests::Coordinator;
+
+/// What the histories use of their node.
+pub struct History {
+    pub coordinator: Arc<Coordinator>,
+    pub consensus: Arc<Consensus>,
+}
+
+impl History {
+    pub fn new(coordinator: Arc<Coordinator>) -> Arc<History> {
+        Arc::new(History { consensus: coordinator.consensus.clone(), coordinator })
+    }
+
+    /// Starts all jobs. They begin to work when the other nodes have admitted this one.
+    pub fn start(self: &Arc<Self>, tasks: &Tasks, admitted: &watch::Receiver<bool>) {
+        let _ = (tasks, admitted);
+    }
+}
