@@ -17,7 +17,7 @@ from grpc_tools import protoc
 
 HERE = pathlib.Path(__file__).resolve().parent
 PROTO = HERE.parent.parent / "proto"
-NAMES = ("kv", "cluster", "failure", "users", "feed", "index")
+NAMES = ("kv", "cluster", "failure", "users", "feed", "index", "history")
 
 
 def main() -> None:

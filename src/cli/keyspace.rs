@@ -194,6 +194,8 @@ impl CreateArgs {
         };
         let mut request = proto::CreateKeyspaceRequest {
             feed: self.feed,
+            history: false,
+            history_shards: 0,
             restoring: String::new(),
             table: String::new(),
             name: self.name,
@@ -252,6 +254,8 @@ impl UpdateArgs {
         let ttl_ms = ttl.map(|ttl| ttl.0);
         let request = proto::UpdateKeyspaceRequest {
             feed: (feed || no_feed).then_some(feed),
+            history: None,
+            history_shards: 0,
             restoring: open.then(String::new),
             name,
             r,
@@ -425,6 +429,7 @@ mod tests {
     fn keyspaces_are_shown() {
         let keyspace = proto::KeyspaceInfo {
             feed: false,
+            history: None,
             restoring: String::new(),
             table: String::new(),
             audit: "off".into(),

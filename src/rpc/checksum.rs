@@ -64,6 +64,7 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
                 | operation::Kind::AcceptAnnexed(body)
                 | operation::Kind::AskAnnexes(body)
                 | operation::Kind::AskRunner(body)
+                | operation::Kind::FileChanges(body)
                 | operation::Kind::Propose(body)
                 | operation::Kind::ListJournal(body)
                 | operation::Kind::FetchListed(body)

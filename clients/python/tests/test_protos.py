@@ -12,7 +12,7 @@ import unittest
 
 from google.protobuf import descriptor_pb2
 
-from quoral.v1 import cluster_pb2, failure_pb2, feed_pb2, index_pb2, kv_pb2, users_pb2
+from quoral.v1 import cluster_pb2, failure_pb2, feed_pb2, history_pb2, index_pb2, kv_pb2, users_pb2
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
@@ -27,13 +27,14 @@ class GeneratedModulesTest(unittest.TestCase):
             raise unittest.SkipTest("grpcio-tools is not installed") from None
         with tempfile.TemporaryDirectory() as folder:
             out = pathlib.Path(folder) / "set"
-            files = [f"quoral/v1/{name}.proto" for name in ("kv", "cluster", "failure", "users", "feed", "index")]
+            stems = "kv", "cluster", "failure", "users", "feed", "index", "history"
+            files = [f"quoral/v1/{stem}.proto" for stem in stems]
             self.assertEqual(
                 protoc.main(["protoc", f"-I{ROOT / 'proto'}", f"--descriptor_set_out={out}", *files]), 0
             )
             expected = descriptor_pb2.FileDescriptorSet.FromString(out.read_bytes())
-        self.assertEqual(len(expected.file), 6)
-        modules = kv_pb2, cluster_pb2, failure_pb2, users_pb2, feed_pb2, index_pb2
+        self.assertEqual(len(expected.file), 7)
+        modules = kv_pb2, cluster_pb2, failure_pb2, users_pb2, feed_pb2, index_pb2, history_pb2
         for file in expected.file:
             module = {m.DESCRIPTOR.name: m for m in modules}[file.name]
             found = descriptor_pb2.FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)

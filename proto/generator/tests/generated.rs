@@ -26,8 +26,8 @@ fn generated() -> [(&'static str, Vec<u8>); 3] {
         let paths = names.iter().map(|name| format!("quoral/v1/{name}.proto"));
         protox::compile(paths, [PROTO]).expect("the files are valid")
     };
-    let clients = compile(&["failure", "kv", "cluster", "users", "feed", "index"]);
-    let all = compile(&["failure", "kv", "cluster", "users", "feed", "index", "peer"]);
+    let clients = compile(&["failure", "kv", "cluster", "users", "feed", "index", "history"]);
+    let all = compile(&["failure", "kv", "cluster", "users", "feed", "index", "history", "peer"]);
     let descriptors = all.encode_to_vec();
 
     let for_nodes = "#[cfg(feature = \"server\")]";

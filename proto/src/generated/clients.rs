@@ -2592,6 +2592,57 @@ pub struct StatusResponse {
     /// The other sites of each keyspace.
     #[prost(message, repeated, tag = "20")]
     pub sites: ::prost::alloc::vec::Vec<SiteStatus>,
+    /// Not set by releases below level 14.
+    #[prost(message, optional, tag = "21")]
+    pub histories: ::core::option::Option<HistoriesStatus>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoriesStatus {
+    /// For how long changes are kept.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    /// An estimate for one replica of all histories, before compression.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The oldest first. One that was switched off stays here until its changes are dropped.
+    #[prost(message, repeated, tag = "3")]
+    pub histories: ::prost::alloc::vec::Vec<HistoryInfo>,
+    /// The names of the keyspaces that the nodes fill from a history now.
+    #[prost(string, repeated, tag = "4")]
+    pub restoring: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The history of one keyspace, from switching on to switching off. Times are milliseconds since 1970.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryInfo {
+    /// Its id, which is never 0.
+    #[prost(uint64, tag = "1")]
+    pub log: u64,
+    /// The keyspace, which may have been dropped.
+    #[prost(string, tag = "2")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub keyspace_id: u32,
+    #[prost(uint32, tag = "4")]
+    pub shards: u32,
+    /// enabling, open or closed.
+    #[prost(string, tag = "5")]
+    pub state: ::prost::alloc::string::String,
+    /// What it is kept for: history (the setting of the keyspace), stream or recovery (those of a DynamoDB table).
+    #[prost(string, repeated, tag = "6")]
+    pub uses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "7")]
+    pub created_ms: u64,
+    /// The earliest stamp that can be restored, and its time. They are set only while the history is open.
+    #[prost(uint64, optional, tag = "8")]
+    pub earliest_stamp: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "9")]
+    pub earliest_ms: ::core::option::Option<u64>,
+    /// The age of the oldest change that can't be read yet. It is 0 below about two seconds.
+    #[prost(uint64, tag = "10")]
+    pub lag_ms: u64,
+    /// The names of the nodes for which the enabling waits.
+    #[prost(string, repeated, tag = "11")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2708,6 +2759,9 @@ pub struct KeyspaceInfo {
     /// The schema as JSON, if the keyspace is a DynamoDB table. Otherwise it is empty.
     #[prost(string, tag = "12")]
     pub table: ::prost::alloc::string::String,
+    /// Set if its changes are kept now. It has no `lag_ms` and no `waits_for`.
+    #[prost(message, optional, tag = "13")]
+    pub history: ::core::option::Option<HistoryInfo>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyspaceRequest {
@@ -2737,6 +2791,12 @@ pub struct CreateKeyspaceRequest {
     /// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
     #[prost(string, tag = "10")]
     pub table: ::prost::alloc::string::String,
+    /// Keeps the changes of a `cas` keyspace. A release below level 14 ignores both, so look at the answer.
+    #[prost(bool, tag = "11")]
+    pub history: bool,
+    /// The shards of that history, a power of two up to 256 and the number of partitions. 0 means 4.
+    #[prost(uint32, tag = "12")]
+    pub history_shards: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyspaceResponse {
@@ -2770,6 +2830,11 @@ pub struct UpdateKeyspaceRequest {
     /// Closes the keyspace for a restore. The empty text opens it.
     #[prost(string, optional, tag = "9")]
     pub restoring: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in CreateKeyspaceRequest. After `false`, the history goes on while a table's stream or recovery needs it.
+    #[prost(bool, optional, tag = "10")]
+    pub history: ::core::option::Option<bool>,
+    #[prost(uint32, tag = "11")]
+    pub history_shards: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateKeyspaceResponse {
@@ -7214,6 +7279,1238 @@ pub mod indexes_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "quoral.v1.Indexes";
     impl<T> tonic::server::NamedService for IndexesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The place before a change, or the end of a shard. It is the same on all nodes. Within a shard, positions are ordered by
+/// `volume`, `page` and `place`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryPosition {
+    /// As in HistoryInfo.
+    #[prost(uint64, tag = "1")]
+    pub log: u64,
+    #[prost(uint32, tag = "2")]
+    pub shard: u32,
+    #[prost(uint32, tag = "3")]
+    pub volume: u32,
+    #[prost(uint32, tag = "4")]
+    pub page: u32,
+    #[prost(uint32, tag = "5")]
+    pub place: u32,
+}
+/// Chooses a history, and some of its shards.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryShards {
+    /// The newest history of the keyspace with this name, which may have been dropped. Empty means "default".
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// If this is not 0, it names the history, and `keyspace` does not count.
+    #[prost(uint64, tag = "2")]
+    pub log: u64,
+    /// Only the shard of this partition key. Empty means all shards.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeekHistoryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub shards: ::core::option::Option<HistoryShards>,
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
+    /// If none is set, the position is that of the oldest change that is kept. Drain first, or older changes may still follow.
+    #[prost(oneof = "seek_history_request::Start", tags = "2, 3, 4")]
+    pub start: ::core::option::Option<seek_history_request::Start>,
+}
+/// Nested message and enum types in `SeekHistoryRequest`.
+pub mod seek_history_request {
+    /// If none is set, the position is that of the oldest change that is kept. Drain first, or older changes may still follow.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        /// The end of the shard. Changes that wait to be filed come after it.
+        #[prost(bool, tag = "2")]
+        End(bool),
+        /// The first change that is still kept and not before this time, in milliseconds since 1970.
+        #[prost(uint64, tag = "3")]
+        TimeMs(u64),
+        /// No later than the first change whose stamp is greater. It fails if such a change may have been dropped.
+        #[prost(uint64, tag = "4")]
+        AboveStamp(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainHistoryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub shards: ::core::option::Option<HistoryShards>,
+    #[prost(uint64, tag = "2")]
+    pub timeout_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryPositions {
+    /// Without `lag_ms` and `waits_for`.
+    #[prost(message, optional, tag = "1")]
+    pub history: ::core::option::Option<HistoryInfo>,
+    /// One for each chosen shard, in their order.
+    #[prost(message, repeated, tag = "2")]
+    pub positions: ::prost::alloc::vec::Vec<HistoryPosition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadHistoryRequest {
+    #[prost(message, optional, tag = "1")]
+    pub from: ::core::option::Option<HistoryPosition>,
+    /// If this is set, only the changes before it are returned. It must be in the same shard.
+    #[prost(message, optional, tag = "2")]
+    pub until: ::core::option::Option<HistoryPosition>,
+    /// Only the changes of this partition key. Empty means all.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    /// Largest number of changes; 0 means as many as fit into about 1 MiB.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadHistoryResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<HistoryChange>,
+    /// Where to go on. An answer can have few changes, or none, although more follow.
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<HistoryPosition>,
+    /// Whether nothing follows now, or `until` is reached.
+    #[prost(bool, tag = "3")]
+    pub at_end: bool,
+    /// Whether nothing will ever follow, because the history has ended or `until` is reached.
+    #[prost(bool, tag = "4")]
+    pub closed: bool,
+}
+/// What a key had before or after a change.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryImage {
+    /// That of the write or delete that made this state. 0 if the key had no record.
+    #[prost(uint64, tag = "1")]
+    pub stamp: u64,
+    /// Not set if the key had no value. Otherwise it has the same stamp.
+    #[prost(message, optional, tag = "2")]
+    pub value: ::core::option::Option<Sibling>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryChange {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<HistoryPosition>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    /// By the clock of the node that has coordinated the write, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+    #[prost(enumeration = "HistoryOrigin", tag = "5")]
+    pub origin: i32,
+    #[prost(message, optional, tag = "6")]
+    pub old: ::core::option::Option<HistoryImage>,
+    #[prost(message, optional, tag = "7")]
+    pub new: ::core::option::Option<HistoryImage>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHistoriesRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeepHistoryRequest {
+    /// From an hour to 35 days.
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeepHistoryResponse {
+    #[prost(uint64, tag = "1")]
+    pub map_version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredKeyspace {
+    /// The keyspace with the history, and the new one.
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BeginRestoreRequest {
+    /// Milliseconds since 1970. If it is not set, the time is now.
+    #[prost(uint64, optional, tag = "1")]
+    pub at_ms: ::core::option::Option<u64>,
+    /// Transactions stay whole across all of these.
+    #[prost(message, repeated, tag = "2")]
+    pub keyspaces: ::prost::alloc::vec::Vec<RestoredKeyspace>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BeginRestoreResponse {
+    #[prost(message, optional, tag = "1")]
+    pub restore: ::core::option::Option<Restore>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Restore {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The time whose state is restored, and when the restore began, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub began_ms: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub keyspaces: ::prost::alloc::vec::Vec<RestoredKeyspace>,
+    /// The partitions of all sources together. When all are copied, the changes since `at_ms` are undone.
+    #[prost(uint64, tag = "5")]
+    pub partitions: u64,
+    #[prost(uint64, tag = "6")]
+    pub copied_partitions: u64,
+    #[prost(uint64, tag = "7")]
+    pub copied_items: u64,
+    #[prost(uint64, tag = "8")]
+    pub read_changes: u64,
+    /// Why it can never end. Empty while it runs.
+    #[prost(string, tag = "9")]
+    pub problem: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRestoresRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRestoresResponse {
+    /// The oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub restores: ::prost::alloc::vec::Vec<Restore>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum HistoryOrigin {
+    Client = 0,
+    /// The value has expired, or the TTL of a DynamoDB table has deleted the item.
+    Expiry = 1,
+    /// All changes of one transaction have the same stamp.
+    Transaction = 2,
+}
+impl HistoryOrigin {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Client => "HISTORY_ORIGIN_CLIENT",
+            Self::Expiry => "HISTORY_ORIGIN_EXPIRY",
+            Self::Transaction => "HISTORY_ORIGIN_TRANSACTION",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HISTORY_ORIGIN_CLIENT" => Some(Self::Client),
+            "HISTORY_ORIGIN_EXPIRY" => Some(Self::Expiry),
+            "HISTORY_ORIGIN_TRANSACTION" => Some(Self::Transaction),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod histories_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Tells each committed change of a `cas` keyspace that has a history, with the old and the new value (docs/history.md). Any node
+    /// answers. A history is divided into shards. All changes of a key are in one shard, in their order.
+    ///
+    /// The first three calls need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They return
+    /// NOT_FOUND if there is no such keyspace, INVALID_ARGUMENT if it has no history, and OUT_OF_RANGE if changes are no longer kept.
+    #[derive(Debug, Clone)]
+    pub struct HistoriesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HistoriesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HistoriesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HistoriesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HistoriesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Finds the position in each shard at which to begin.
+        pub async fn seek_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SeekHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/SeekHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "SeekHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Waits until all writes that were acknowledged before the call can be read. Returns the end of each shard after that.
+        pub async fn drain_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/DrainHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "DrainHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the next changes of one shard. It does not wait for new ones.
+        pub async fn read_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/ReadHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "ReadHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// It needs the right `monitor`.
+        pub async fn list_histories(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHistoriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoriesStatus>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/ListHistories",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "ListHistories"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets for how long the changes of all histories are kept. It needs the right `admin`.
+        pub async fn keep_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeepHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeepHistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/KeepHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "KeepHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod histories_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with HistoriesServer.
+    #[async_trait]
+    pub trait Histories: std::marker::Send + std::marker::Sync + 'static {
+        /// Finds the position in each shard at which to begin.
+        async fn seek_history(
+            &self,
+            request: tonic::Request<super::SeekHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        >;
+        /// Waits until all writes that were acknowledged before the call can be read. Returns the end of each shard after that.
+        async fn drain_history(
+            &self,
+            request: tonic::Request<super::DrainHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        >;
+        /// Returns the next changes of one shard. It does not wait for new ones.
+        async fn read_history(
+            &self,
+            request: tonic::Request<super::ReadHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        >;
+        /// It needs the right `monitor`.
+        async fn list_histories(
+            &self,
+            request: tonic::Request<super::ListHistoriesRequest>,
+        ) -> std::result::Result<tonic::Response<super::HistoriesStatus>, tonic::Status>;
+        /// Sets for how long the changes of all histories are kept. It needs the right `admin`.
+        async fn keep_history(
+            &self,
+            request: tonic::Request<super::KeepHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeepHistoryResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Tells each committed change of a `cas` keyspace that has a history, with the old and the new value (docs/history.md). Any node
+    /// answers. A history is divided into shards. All changes of a key are in one shard, in their order.
+    ///
+    /// The first three calls need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They return
+    /// NOT_FOUND if there is no such keyspace, INVALID_ARGUMENT if it has no history, and OUT_OF_RANGE if changes are no longer kept.
+    #[derive(Debug)]
+    pub struct HistoriesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> HistoriesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for HistoriesServer<T>
+    where
+        T: Histories,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quoral.v1.Histories/SeekHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct SeekHistorySvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::SeekHistoryRequest>
+                    for SeekHistorySvc<T> {
+                        type Response = super::HistoryPositions;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SeekHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::seek_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SeekHistorySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Histories/DrainHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainHistorySvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::DrainHistoryRequest>
+                    for DrainHistorySvc<T> {
+                        type Response = super::HistoryPositions;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::drain_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainHistorySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Histories/ReadHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadHistorySvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::ReadHistoryRequest>
+                    for ReadHistorySvc<T> {
+                        type Response = super::ReadHistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::read_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadHistorySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Histories/ListHistories" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListHistoriesSvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::ListHistoriesRequest>
+                    for ListHistoriesSvc<T> {
+                        type Response = super::HistoriesStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListHistoriesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::list_histories(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListHistoriesSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Histories/KeepHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeepHistorySvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::KeepHistoryRequest>
+                    for KeepHistorySvc<T> {
+                        type Response = super::KeepHistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeepHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::keep_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeepHistorySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for HistoriesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quoral.v1.Histories";
+    impl<T> tonic::server::NamedService for HistoriesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod restores_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Restores keyspaces from their histories. Any node answers.
+    #[derive(Debug, Clone)]
+    pub struct RestoresClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl RestoresClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> RestoresClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RestoresClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RestoresClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates keyspaces, which the nodes then fill with what others had at one time. It can be repeated while that restore runs.
+        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window.
+        pub async fn begin_restore(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BeginRestoreRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginRestoreResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Restores/BeginRestore",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Restores", "BeginRestore"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The restores whose targets are still closed. It needs the right `monitor`.
+        pub async fn list_restores(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRestoresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRestoresResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Restores/ListRestores",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Restores", "ListRestores"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod restores_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RestoresServer.
+    #[async_trait]
+    pub trait Restores: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates keyspaces, which the nodes then fill with what others had at one time. It can be repeated while that restore runs.
+        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window.
+        async fn begin_restore(
+            &self,
+            request: tonic::Request<super::BeginRestoreRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginRestoreResponse>,
+            tonic::Status,
+        >;
+        /// The restores whose targets are still closed. It needs the right `monitor`.
+        async fn list_restores(
+            &self,
+            request: tonic::Request<super::ListRestoresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRestoresResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Restores keyspaces from their histories. Any node answers.
+    #[derive(Debug)]
+    pub struct RestoresServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RestoresServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RestoresServer<T>
+    where
+        T: Restores,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quoral.v1.Restores/BeginRestore" => {
+                    #[allow(non_camel_case_types)]
+                    struct BeginRestoreSvc<T: Restores>(pub Arc<T>);
+                    impl<
+                        T: Restores,
+                    > tonic::server::UnaryService<super::BeginRestoreRequest>
+                    for BeginRestoreSvc<T> {
+                        type Response = super::BeginRestoreResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BeginRestoreRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Restores>::begin_restore(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BeginRestoreSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Restores/ListRestores" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRestoresSvc<T: Restores>(pub Arc<T>);
+                    impl<
+                        T: Restores,
+                    > tonic::server::UnaryService<super::ListRestoresRequest>
+                    for ListRestoresSvc<T> {
+                        type Response = super::ListRestoresResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRestoresRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Restores>::list_restores(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRestoresSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RestoresServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quoral.v1.Restores";
+    impl<T> tonic::server::NamedService for RestoresServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -242,6 +242,9 @@ pub mod operation {
         /// From level 14 on: the question to the runner of a transaction whether a ban may be removed.
         #[prost(bytes, tag = "92")]
         AskRunner(::prost::bytes::Bytes),
+        /// From level 14 on: tells the filer of a shard which keys have changes. src/rpc/messages/filing.rs encodes the body.
+        #[prost(bytes, tag = "93")]
+        FileChanges(::prost::bytes::Bytes),
         /// Not used, and refused: offers travel in `Operations.frame`.
         #[prost(message, tag = "44")]
         Offer(super::Offer),
@@ -796,6 +799,17 @@ pub struct Proofs {
     pub trends: ::core::option::Option<crate::Trends>,
     #[prost(message, repeated, tag = "15")]
     pub holdings: ::prost::alloc::vec::Vec<Holding>,
+    /// Only the histories that lag.
+    #[prost(message, repeated, tag = "16")]
+    pub history_lags: ::prost::alloc::vec::Vec<HistoryLag>,
+}
+/// The age of the oldest change that a node stores in an outbox of one history.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryLag {
+    #[prost(uint64, tag = "1")]
+    pub log: u64,
+    #[prost(uint64, tag = "2")]
+    pub lag_ms: u64,
 }
 /// What a node has of a keyspace, in the partitions of which it is a home replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

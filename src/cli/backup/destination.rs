@@ -228,6 +228,7 @@ impl Destination {
                         feed: false,
                         restoring,
                         table: self.settings.table.as_ref().map(Table::to_json).unwrap_or_default(),
+                        ..Default::default()
                     })
                     .await
             }

@@ -174,6 +174,7 @@ pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::Stat
         restoring: view.restoring,
         sites: view.sites.into_iter().map(site_status).collect(),
         unbuilt_indexes: indexes.into_iter().flat_map(unbuilt).collect(),
+        histories: None,
         routing_only: false,
     }
 }

@@ -162,6 +162,7 @@ pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceIn
         feed: map.modes.feeds.contains_key(&keyspace.id),
         restoring: map.modes.restoring.get(&keyspace.id).cloned().unwrap_or_default(),
         table: map.modes.tables.get(&keyspace.id).map(|table| table.to_json()).unwrap_or_default(),
+        history: None,
     }
 }
 

@@ -176,6 +176,10 @@ impl Asked {
             operation::Kind::AskAnnexes(body) => {
                 accept(key().and_then(|key| AskAnnexes::read(keyspace, key, &body)), slot, Asked::Annexes)
             }
+            operation::Kind::FileChanges(_) => {
+                slot.refuse(PeerRefusal::bad_request("file_changes: is not served"));
+                None
+            }
             operation::Kind::AskRunner(body) => accept(AskRunner::read(&body), slot, Asked::Runner),
             operation::Kind::Propose(body) => {
                 let propose = key().and_then(|key| Propose::read(keyspace, key, &body));

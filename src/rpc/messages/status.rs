@@ -322,6 +322,7 @@ impl PeerRequest for AskStanding {
             security: answer.security.map(reports::security),
             trends: answer.trends.map(reports::trends),
             holdings: answer.holdings.into_iter().map(write_holding).collect(),
+            history_lags: Vec::new(),
         })
     }
 

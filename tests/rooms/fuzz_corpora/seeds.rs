@@ -216,9 +216,6 @@ fn client_requests() -> Seeds {
         ..Default::default()
     };
     let keyspace = proto::CreateKeyspaceRequest {
-        feed: false,
-        restoring: String::new(),
-        table: String::new(),
         name: "carts".into(),
         conflicts: "siblings".into(),
         n: 3,
@@ -226,6 +223,7 @@ fn client_requests() -> Seeds {
         w: 2,
         sloppy: false,
         ttl_ms: 60_000,
+        ..Default::default()
     };
     let batch = proto::BatchRequest {
         keyspace: "carts".into(),

@@ -2503,7 +2503,9 @@ type StatusResponse struct {
 	// One for each index and each node that answers and has not built it. Those of one index follow each other.
 	UnbuiltIndexes []*UnbuiltIndex `protobuf:"bytes,19,rep,name=unbuilt_indexes,json=unbuiltIndexes,proto3" json:"unbuilt_indexes,omitempty"`
 	// The other sites of each keyspace.
-	Sites         []*SiteStatus `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
+	Sites []*SiteStatus `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
+	// Not set by releases below level 14.
+	Histories     *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2678,6 +2680,217 @@ func (x *StatusResponse) GetSites() []*SiteStatus {
 	return nil
 }
 
+func (x *StatusResponse) GetHistories() *HistoriesStatus {
+	if x != nil {
+		return x.Histories
+	}
+	return nil
+}
+
+type HistoriesStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For how long changes are kept.
+	WindowMs uint64 `protobuf:"varint,1,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
+	// An estimate for one replica of all histories, before compression.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The oldest first. One that was switched off stays here until its changes are dropped.
+	Histories []*HistoryInfo `protobuf:"bytes,3,rep,name=histories,proto3" json:"histories,omitempty"`
+	// The names of the keyspaces that the nodes fill from a history now.
+	Restoring     []string `protobuf:"bytes,4,rep,name=restoring,proto3" json:"restoring,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoriesStatus) Reset() {
+	*x = HistoriesStatus{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoriesStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoriesStatus) ProtoMessage() {}
+
+func (x *HistoriesStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoriesStatus.ProtoReflect.Descriptor instead.
+func (*HistoriesStatus) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *HistoriesStatus) GetWindowMs() uint64 {
+	if x != nil {
+		return x.WindowMs
+	}
+	return 0
+}
+
+func (x *HistoriesStatus) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *HistoriesStatus) GetHistories() []*HistoryInfo {
+	if x != nil {
+		return x.Histories
+	}
+	return nil
+}
+
+func (x *HistoriesStatus) GetRestoring() []string {
+	if x != nil {
+		return x.Restoring
+	}
+	return nil
+}
+
+// The history of one keyspace, from switching on to switching off. Times are milliseconds since 1970.
+type HistoryInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its id, which is never 0.
+	Log uint64 `protobuf:"varint,1,opt,name=log,proto3" json:"log,omitempty"`
+	// The keyspace, which may have been dropped.
+	Keyspace   string `protobuf:"bytes,2,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	KeyspaceId uint32 `protobuf:"varint,3,opt,name=keyspace_id,json=keyspaceId,proto3" json:"keyspace_id,omitempty"`
+	Shards     uint32 `protobuf:"varint,4,opt,name=shards,proto3" json:"shards,omitempty"`
+	// enabling, open or closed.
+	State string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	// What it is kept for: history (the setting of the keyspace), stream or recovery (those of a DynamoDB table).
+	Uses      []string `protobuf:"bytes,6,rep,name=uses,proto3" json:"uses,omitempty"`
+	CreatedMs uint64   `protobuf:"varint,7,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
+	// The earliest stamp that can be restored, and its time. They are set only while the history is open.
+	EarliestStamp *uint64 `protobuf:"varint,8,opt,name=earliest_stamp,json=earliestStamp,proto3,oneof" json:"earliest_stamp,omitempty"`
+	EarliestMs    *uint64 `protobuf:"varint,9,opt,name=earliest_ms,json=earliestMs,proto3,oneof" json:"earliest_ms,omitempty"`
+	// The age of the oldest change that can't be read yet. It is 0 below about two seconds.
+	LagMs uint64 `protobuf:"varint,10,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
+	// The names of the nodes for which the enabling waits.
+	WaitsFor      []string `protobuf:"bytes,11,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryInfo) Reset() {
+	*x = HistoryInfo{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryInfo) ProtoMessage() {}
+
+func (x *HistoryInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryInfo.ProtoReflect.Descriptor instead.
+func (*HistoryInfo) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *HistoryInfo) GetLog() uint64 {
+	if x != nil {
+		return x.Log
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *HistoryInfo) GetKeyspaceId() uint32 {
+	if x != nil {
+		return x.KeyspaceId
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetShards() uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *HistoryInfo) GetUses() []string {
+	if x != nil {
+		return x.Uses
+	}
+	return nil
+}
+
+func (x *HistoryInfo) GetCreatedMs() uint64 {
+	if x != nil {
+		return x.CreatedMs
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetEarliestStamp() uint64 {
+	if x != nil && x.EarliestStamp != nil {
+		return *x.EarliestStamp
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetEarliestMs() uint64 {
+	if x != nil && x.EarliestMs != nil {
+		return *x.EarliestMs
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetLagMs() uint64 {
+	if x != nil {
+		return x.LagMs
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetWaitsFor() []string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return nil
+}
+
 // Times are milliseconds since 1970.
 type SiteStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2698,7 +2911,7 @@ type SiteStatus struct {
 
 func (x *SiteStatus) Reset() {
 	*x = SiteStatus{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +2923,7 @@ func (x *SiteStatus) String() string {
 func (*SiteStatus) ProtoMessage() {}
 
 func (x *SiteStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[32]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2936,7 @@ func (x *SiteStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SiteStatus.ProtoReflect.Descriptor instead.
 func (*SiteStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SiteStatus) GetKeyspace() string {
@@ -2798,7 +3011,7 @@ type UnbuiltIndex struct {
 
 func (x *UnbuiltIndex) Reset() {
 	*x = UnbuiltIndex{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +3023,7 @@ func (x *UnbuiltIndex) String() string {
 func (*UnbuiltIndex) ProtoMessage() {}
 
 func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +3036,7 @@ func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
 func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UnbuiltIndex) GetKeyspace() string {
@@ -2872,7 +3085,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2884,7 +3097,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2897,7 +3110,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -2922,7 +3135,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3147,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3160,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 type LayoutMember struct {
@@ -2963,7 +3176,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3188,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3201,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -3036,7 +3249,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3048,7 +3261,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3061,7 +3274,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -3085,7 +3298,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3310,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3323,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -3168,14 +3381,16 @@ type KeyspaceInfo struct {
 	// text names the restore.
 	Restoring string `protobuf:"bytes,11,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	// The schema as JSON, if the keyspace is a DynamoDB table. Otherwise it is empty.
-	Table         string `protobuf:"bytes,12,opt,name=table,proto3" json:"table,omitempty"`
+	Table string `protobuf:"bytes,12,opt,name=table,proto3" json:"table,omitempty"`
+	// Set if its changes are kept now. It has no `lag_ms` and no `waits_for`.
+	History       *HistoryInfo `protobuf:"bytes,13,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3402,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3415,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -3287,6 +3502,13 @@ func (x *KeyspaceInfo) GetTable() string {
 	return ""
 }
 
+func (x *KeyspaceInfo) GetHistory() *HistoryInfo {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
 type CreateKeyspaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3304,14 +3526,18 @@ type CreateKeyspaceRequest struct {
 	// A name of up to 64 letters, digits and the characters `._-`.
 	Restoring string `protobuf:"bytes,9,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
-	Table         string `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
+	Table string `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
+	// Keeps the changes of a `cas` keyspace. A release below level 14 ignores both, so look at the answer.
+	History bool `protobuf:"varint,11,opt,name=history,proto3" json:"history,omitempty"`
+	// The shards of that history, a power of two up to 256 and the number of partitions. 0 means 4.
+	HistoryShards uint32 `protobuf:"varint,12,opt,name=history_shards,json=historyShards,proto3" json:"history_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3549,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3562,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -3409,6 +3635,20 @@ func (x *CreateKeyspaceRequest) GetTable() string {
 	return ""
 }
 
+func (x *CreateKeyspaceRequest) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
+func (x *CreateKeyspaceRequest) GetHistoryShards() uint32 {
+	if x != nil {
+		return x.HistoryShards
+	}
+	return 0
+}
+
 type CreateKeyspaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace      *KeyspaceInfo          `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -3419,7 +3659,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3431,7 +3671,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3684,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3476,14 +3716,17 @@ type UpdateKeyspaceRequest struct {
 	// Switching the feed off ends all its streams and cursors.
 	Feed *bool `protobuf:"varint,8,opt,name=feed,proto3,oneof" json:"feed,omitempty"`
 	// Closes the keyspace for a restore. The empty text opens it.
-	Restoring     *string `protobuf:"bytes,9,opt,name=restoring,proto3,oneof" json:"restoring,omitempty"`
+	Restoring *string `protobuf:"bytes,9,opt,name=restoring,proto3,oneof" json:"restoring,omitempty"`
+	// As in CreateKeyspaceRequest. After `false`, the history goes on while a table's stream or recovery needs it.
+	History       *bool  `protobuf:"varint,10,opt,name=history,proto3,oneof" json:"history,omitempty"`
+	HistoryShards uint32 `protobuf:"varint,11,opt,name=history_shards,json=historyShards,proto3" json:"history_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3495,7 +3738,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3508,7 +3751,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -3574,6 +3817,20 @@ func (x *UpdateKeyspaceRequest) GetRestoring() string {
 	return ""
 }
 
+func (x *UpdateKeyspaceRequest) GetHistory() bool {
+	if x != nil && x.History != nil {
+		return *x.History
+	}
+	return false
+}
+
+func (x *UpdateKeyspaceRequest) GetHistoryShards() uint32 {
+	if x != nil {
+		return x.HistoryShards
+	}
+	return 0
+}
+
 type UpdateKeyspaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace      *KeyspaceInfo          `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -3584,7 +3841,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3853,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3866,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3637,7 +3894,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3906,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3919,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3690,7 +3947,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3702,7 +3959,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3715,7 +3972,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3740,7 +3997,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +4009,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +4022,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 type ListKeyspacesResponse struct {
@@ -3778,7 +4035,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3790,7 +4047,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3803,7 +4060,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -3831,7 +4088,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +4100,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +4113,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -3897,7 +4154,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4166,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4179,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -3981,7 +4238,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4250,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4263,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -4052,7 +4309,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4064,7 +4321,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4077,7 +4334,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -4109,7 +4366,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4378,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4391,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -4247,7 +4504,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4516,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4529,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -4308,7 +4565,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4320,7 +4577,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4333,7 +4590,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -4378,7 +4635,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4647,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4660,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Worker) GetWork() string {
@@ -4489,7 +4746,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4758,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4771,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -4554,7 +4811,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4566,7 +4823,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4579,7 +4836,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -4601,7 +4858,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4613,7 +4870,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4626,7 +4883,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4655,7 +4912,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4667,7 +4924,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4680,7 +4937,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -4727,7 +4984,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4996,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +5009,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -4850,7 +5107,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4862,7 +5119,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4875,7 +5132,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -4900,7 +5157,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4912,7 +5169,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4925,7 +5182,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -4944,7 +5201,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5213,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5226,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -5015,7 +5272,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5027,7 +5284,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5040,7 +5297,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -5113,7 +5370,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5125,7 +5382,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5138,7 +5395,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -5259,7 +5516,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5528,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5541,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{66}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -5318,7 +5575,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5330,7 +5587,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5343,7 +5600,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -5571,7 +5828,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\rR\adamaged\x12+\n" +
-	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\x83\x06\n" +
+	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xbd\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -5599,7 +5856,31 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\abackups\x18\x11 \x03(\v2\x15.quoral.v1.LastBackupR\abackups\x12\x1c\n" +
 	"\trestoring\x18\x12 \x03(\tR\trestoring\x12@\n" +
 	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\x12+\n" +
-	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\"\xde\x01\n" +
+	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\x128\n" +
+	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\"\x98\x01\n" +
+	"\x0fHistoriesStatus\x12\x1b\n" +
+	"\twindow_ms\x18\x01 \x01(\x04R\bwindowMs\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x124\n" +
+	"\thistories\x18\x03 \x03(\v2\x16.quoral.v1.HistoryInfoR\thistories\x12\x1c\n" +
+	"\trestoring\x18\x04 \x03(\tR\trestoring\"\xe6\x02\n" +
+	"\vHistoryInfo\x12\x10\n" +
+	"\x03log\x18\x01 \x01(\x04R\x03log\x12\x1a\n" +
+	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x1f\n" +
+	"\vkeyspace_id\x18\x03 \x01(\rR\n" +
+	"keyspaceId\x12\x16\n" +
+	"\x06shards\x18\x04 \x01(\rR\x06shards\x12\x14\n" +
+	"\x05state\x18\x05 \x01(\tR\x05state\x12\x12\n" +
+	"\x04uses\x18\x06 \x03(\tR\x04uses\x12\x1d\n" +
+	"\n" +
+	"created_ms\x18\a \x01(\x04R\tcreatedMs\x12*\n" +
+	"\x0eearliest_stamp\x18\b \x01(\x04H\x00R\rearliestStamp\x88\x01\x01\x12$\n" +
+	"\vearliest_ms\x18\t \x01(\x04H\x01R\n" +
+	"earliestMs\x88\x01\x01\x12\x15\n" +
+	"\x06lag_ms\x18\n" +
+	" \x01(\x04R\x05lagMs\x12\x1b\n" +
+	"\twaits_for\x18\v \x03(\tR\bwaitsForB\x11\n" +
+	"\x0f_earliest_stampB\x0e\n" +
+	"\f_earliest_ms\"\xde\x01\n" +
 	"\n" +
 	"SiteStatus\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
@@ -5639,7 +5920,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x17.quoral.v1.LayoutMemberR\amembers\x12:\n" +
 	"\n" +
 	"partitions\x18\x05 \x03(\v2\x1a.quoral.v1.PartitionOwnersR\n" +
-	"partitions\"\x87\x02\n" +
+	"partitions\"\xb9\x02\n" +
 	"\fKeyspaceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -5653,7 +5934,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x04feed\x18\n" +
 	" \x01(\bR\x04feed\x12\x1c\n" +
 	"\trestoring\x18\v \x01(\tR\trestoring\x12\x14\n" +
-	"\x05table\x18\f \x01(\tR\x05table\"\xea\x01\n" +
+	"\x05table\x18\f \x01(\tR\x05table\x120\n" +
+	"\ahistory\x18\r \x01(\v2\x16.quoral.v1.HistoryInfoR\ahistory\"\xab\x02\n" +
 	"\x15CreateKeyspaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tconflicts\x18\x02 \x01(\tR\tconflicts\x12\f\n" +
@@ -5665,11 +5947,13 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x04feed\x18\b \x01(\bR\x04feed\x12\x1c\n" +
 	"\trestoring\x18\t \x01(\tR\trestoring\x12\x14\n" +
 	"\x05table\x18\n" +
-	" \x01(\tR\x05table\"n\n" +
+	" \x01(\tR\x05table\x12\x18\n" +
+	"\ahistory\x18\v \x01(\bR\ahistory\x12%\n" +
+	"\x0ehistory_shards\x18\f \x01(\rR\rhistoryShards\"n\n" +
 	"\x16CreateKeyspaceResponse\x123\n" +
 	"\bkeyspace\x18\x01 \x01(\v2\x17.quoral.v1.KeyspaceInfoR\bkeyspace\x12\x1f\n" +
 	"\vmap_version\x18\x02 \x01(\x04R\n" +
-	"mapVersion\"\xd7\x02\n" +
+	"mapVersion\"\xa9\x03\n" +
 	"\x15UpdateKeyspaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x11\n" +
 	"\x01r\x18\x02 \x01(\rH\x00R\x01r\x88\x01\x01\x12\x11\n" +
@@ -5680,7 +5964,10 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"if_version\x18\x06 \x01(\x04H\x04R\tifVersion\x88\x01\x01\x12\x19\n" +
 	"\x05audit\x18\a \x01(\tH\x05R\x05audit\x88\x01\x01\x12\x17\n" +
 	"\x04feed\x18\b \x01(\bH\x06R\x04feed\x88\x01\x01\x12!\n" +
-	"\trestoring\x18\t \x01(\tH\aR\trestoring\x88\x01\x01B\x04\n" +
+	"\trestoring\x18\t \x01(\tH\aR\trestoring\x88\x01\x01\x12\x1d\n" +
+	"\ahistory\x18\n" +
+	" \x01(\bH\bR\ahistory\x88\x01\x01\x12%\n" +
+	"\x0ehistory_shards\x18\v \x01(\rR\rhistoryShardsB\x04\n" +
 	"\x02_rB\x04\n" +
 	"\x02_wB\t\n" +
 	"\a_sloppyB\t\n" +
@@ -5689,7 +5976,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x06_auditB\a\n" +
 	"\x05_feedB\f\n" +
 	"\n" +
-	"_restoring\"n\n" +
+	"_restoringB\n" +
+	"\n" +
+	"\b_history\"n\n" +
 	"\x16UpdateKeyspaceResponse\x123\n" +
 	"\bkeyspace\x18\x01 \x01(\v2\x17.quoral.v1.KeyspaceInfoR\bkeyspace\x12\x1f\n" +
 	"\vmap_version\x18\x02 \x01(\x04R\n" +
@@ -5872,7 +6161,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -5906,42 +6195,44 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*NodeSecurity)(nil),           // 29: quoral.v1.NodeSecurity
 	(*KeyspaceService)(nil),        // 30: quoral.v1.KeyspaceService
 	(*StatusResponse)(nil),         // 31: quoral.v1.StatusResponse
-	(*SiteStatus)(nil),             // 32: quoral.v1.SiteStatus
-	(*UnbuiltIndex)(nil),           // 33: quoral.v1.UnbuiltIndex
-	(*LastBackup)(nil),             // 34: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 35: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 36: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 37: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 38: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 39: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 40: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 41: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 42: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 43: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 44: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 45: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 46: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 47: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 48: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 49: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 50: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 51: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 52: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 53: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 54: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 55: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 56: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 57: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 58: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 59: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 60: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 61: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 62: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 63: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 64: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 65: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 66: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 67: quoral.v1.MissingNode
+	(*HistoriesStatus)(nil),        // 32: quoral.v1.HistoriesStatus
+	(*HistoryInfo)(nil),            // 33: quoral.v1.HistoryInfo
+	(*SiteStatus)(nil),             // 34: quoral.v1.SiteStatus
+	(*UnbuiltIndex)(nil),           // 35: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 36: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 37: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 38: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 39: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 40: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 41: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 42: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 43: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 44: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 45: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 46: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 47: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 48: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 49: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 50: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 51: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 52: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 53: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 54: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 55: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 56: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 57: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 58: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 59: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 60: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 61: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 62: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 63: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 64: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 65: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 66: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 67: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 68: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 69: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -5950,7 +6241,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	39, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	41, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -5974,60 +6265,63 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	23, // 27: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
 	30, // 28: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
 	13, // 29: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	34, // 30: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	33, // 31: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
-	32, // 32: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
-	36, // 33: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	37, // 34: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	39, // 35: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	39, // 36: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	39, // 37: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	39, // 38: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	49, // 39: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	52, // 40: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	55, // 41: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	56, // 42: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	59, // 43: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	60, // 44: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	64, // 45: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	64, // 46: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	65, // 47: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	67, // 48: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	66, // 49: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	66, // 50: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 51: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	35, // 52: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	40, // 53: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	42, // 54: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	44, // 55: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	46, // 56: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	48, // 57: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	51, // 58: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	58, // 59: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	54, // 60: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	62, // 61: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 62: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 63: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 64: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	31, // 65: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	38, // 66: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	41, // 67: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	43, // 68: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	45, // 69: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	47, // 70: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	50, // 71: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	53, // 72: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	61, // 73: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	57, // 74: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	63, // 75: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 76: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 77: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 78: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	65, // [65:79] is the sub-list for method output_type
-	51, // [51:65] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	36, // 30: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	35, // 31: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	34, // 32: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
+	32, // 33: quoral.v1.StatusResponse.histories:type_name -> quoral.v1.HistoriesStatus
+	33, // 34: quoral.v1.HistoriesStatus.histories:type_name -> quoral.v1.HistoryInfo
+	38, // 35: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	39, // 36: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	33, // 37: quoral.v1.KeyspaceInfo.history:type_name -> quoral.v1.HistoryInfo
+	41, // 38: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	41, // 39: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	41, // 40: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	41, // 41: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	51, // 42: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	54, // 43: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	57, // 44: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	58, // 45: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	61, // 46: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	62, // 47: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	66, // 48: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	66, // 49: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	67, // 50: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	69, // 51: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	68, // 52: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	68, // 53: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 54: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	37, // 55: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	42, // 56: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	44, // 57: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	46, // 58: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	48, // 59: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	50, // 60: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	53, // 61: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	60, // 62: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	56, // 63: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	64, // 64: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 65: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 66: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 67: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	31, // 68: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	40, // 69: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	43, // 70: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	45, // 71: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	47, // 72: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	49, // 73: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	52, // 74: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	55, // 75: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	63, // 76: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	59, // 77: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	65, // 78: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 79: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 80: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 81: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	68, // [68:82] is the sub-list for method output_type
+	54, // [54:68] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -6046,18 +6340,19 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[42].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[33].OneofWrappers = []any{}
 	file_quoral_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[55].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[65].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[46].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   68,
+			NumMessages:   70,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -406,7 +406,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ..., size: _Optional[_Union[KeyspaceSize, _Mapping]] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites", "histories")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -427,6 +427,7 @@ class StatusResponse(_message.Message):
     RESTORING_FIELD_NUMBER: _ClassVar[int]
     UNBUILT_INDEXES_FIELD_NUMBER: _ClassVar[int]
     SITES_FIELD_NUMBER: _ClassVar[int]
+    HISTORIES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -447,7 +448,46 @@ class StatusResponse(_message.Message):
     restoring: _containers.RepeatedScalarFieldContainer[str]
     unbuilt_indexes: _containers.RepeatedCompositeFieldContainer[UnbuiltIndex]
     sites: _containers.RepeatedCompositeFieldContainer[SiteStatus]
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ...) -> None: ...
+    histories: HistoriesStatus
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ...) -> None: ...
+
+class HistoriesStatus(_message.Message):
+    __slots__ = ("window_ms", "bytes", "histories", "restoring")
+    WINDOW_MS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    HISTORIES_FIELD_NUMBER: _ClassVar[int]
+    RESTORING_FIELD_NUMBER: _ClassVar[int]
+    window_ms: int
+    bytes: int
+    histories: _containers.RepeatedCompositeFieldContainer[HistoryInfo]
+    restoring: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, window_ms: _Optional[int] = ..., bytes: _Optional[int] = ..., histories: _Optional[_Iterable[_Union[HistoryInfo, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class HistoryInfo(_message.Message):
+    __slots__ = ("log", "keyspace", "keyspace_id", "shards", "state", "uses", "created_ms", "earliest_stamp", "earliest_ms", "lag_ms", "waits_for")
+    LOG_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    USES_FIELD_NUMBER: _ClassVar[int]
+    CREATED_MS_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_STAMP_FIELD_NUMBER: _ClassVar[int]
+    EARLIEST_MS_FIELD_NUMBER: _ClassVar[int]
+    LAG_MS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    log: int
+    keyspace: str
+    keyspace_id: int
+    shards: int
+    state: str
+    uses: _containers.RepeatedScalarFieldContainer[str]
+    created_ms: int
+    earliest_stamp: int
+    earliest_ms: int
+    lag_ms: int
+    waits_for: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, log: _Optional[int] = ..., keyspace: _Optional[str] = ..., keyspace_id: _Optional[int] = ..., shards: _Optional[int] = ..., state: _Optional[str] = ..., uses: _Optional[_Iterable[str]] = ..., created_ms: _Optional[int] = ..., earliest_stamp: _Optional[int] = ..., earliest_ms: _Optional[int] = ..., lag_ms: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class SiteStatus(_message.Message):
     __slots__ = ("keyspace", "name", "own_name", "link", "endpoints", "added_ms", "sent_ms", "received_ms")
@@ -530,7 +570,7 @@ class LayoutResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., map_version: _Optional[int] = ..., layout_version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[PartitionOwners, _Mapping]]] = ...) -> None: ...
 
 class KeyspaceInfo(_message.Message):
-    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring", "table")
+    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring", "table", "history")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
@@ -543,6 +583,7 @@ class KeyspaceInfo(_message.Message):
     FEED_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     conflicts: str
@@ -555,10 +596,11 @@ class KeyspaceInfo(_message.Message):
     feed: bool
     restoring: str
     table: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ...) -> None: ...
+    history: HistoryInfo
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ..., history: _Optional[_Union[HistoryInfo, _Mapping]] = ...) -> None: ...
 
 class CreateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring", "table")
+    __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring", "table", "history", "history_shards")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
     N_FIELD_NUMBER: _ClassVar[int]
@@ -569,6 +611,8 @@ class CreateKeyspaceRequest(_message.Message):
     FEED_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_SHARDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     conflicts: str
     n: int
@@ -579,7 +623,9 @@ class CreateKeyspaceRequest(_message.Message):
     feed: bool
     restoring: str
     table: str
-    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ...) -> None: ...
+    history: bool
+    history_shards: int
+    def __init__(self, name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ..., history: bool = ..., history_shards: _Optional[int] = ...) -> None: ...
 
 class CreateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
@@ -590,7 +636,7 @@ class CreateKeyspaceResponse(_message.Message):
     def __init__(self, keyspace: _Optional[_Union[KeyspaceInfo, _Mapping]] = ..., map_version: _Optional[int] = ...) -> None: ...
 
 class UpdateKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version", "audit", "feed", "restoring")
+    __slots__ = ("name", "r", "w", "sloppy", "ttl_ms", "if_version", "audit", "feed", "restoring", "history", "history_shards")
     NAME_FIELD_NUMBER: _ClassVar[int]
     R_FIELD_NUMBER: _ClassVar[int]
     W_FIELD_NUMBER: _ClassVar[int]
@@ -600,6 +646,8 @@ class UpdateKeyspaceRequest(_message.Message):
     AUDIT_FIELD_NUMBER: _ClassVar[int]
     FEED_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_SHARDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     r: int
     w: int
@@ -609,7 +657,9 @@ class UpdateKeyspaceRequest(_message.Message):
     audit: str
     feed: bool
     restoring: str
-    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ...) -> None: ...
+    history: bool
+    history_shards: int
+    def __init__(self, name: _Optional[str] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., if_version: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., history: bool = ..., history_shards: _Optional[int] = ...) -> None: ...
 
 class UpdateKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
