@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status};
 
 use super::output::{CliError, Exit, Op};
 use crate::proto::cluster_client::ClusterClient;
+use crate::proto::histories_client::HistoriesClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::users_client::UsersClient;
 use crate::types::error::Applied;
@@ -91,6 +92,8 @@ pub type Kv = KvClient<InterceptedService<Channel, Metadata>>;
 pub type Cluster = ClusterClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Users` service, with a deadline.
 pub type Users = UsersClient<InterceptedService<Channel, Metadata>>;
+/// The generated client of the `Histories` service, with a deadline.
+pub type Histories = HistoriesClient<InterceptedService<Channel, Metadata>>;
 
 /// The retries of a verb: a request is tried again until every endpoint has refused it.
 const RETRIES: RetryPolicy = RetryPolicy {
@@ -274,6 +277,24 @@ impl Client {
                 .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         };
         self.call(op, |channel, metadata| send(users(channel, metadata), message.clone())).await
+    }
+
+    /// Does the same as [`Client::call_users`], for the `Histories` service.
+    pub async fn call_histories<M: Clone, T, F, Fut>(
+        &self,
+        op: Op,
+        message: M,
+        send: F,
+    ) -> Result<T, CliError>
+    where
+        F: Fn(Histories, M) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let histories = |channel, metadata| {
+            HistoriesClient::with_interceptor(channel, metadata)
+                .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+        };
+        self.call(op, |channel, metadata| send(histories(channel, metadata), message.clone())).await
     }
 
     fn metadata(&self, timeout: Duration) -> Metadata {

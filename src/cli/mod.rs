@@ -18,6 +18,7 @@ pub mod explain;
 pub mod global;
 pub mod health;
 pub mod hints;
+pub mod history;
 pub mod index;
 pub mod input;
 pub mod key;

@@ -18,8 +18,8 @@ use crate::cli::global::{Caller, Global, block_on};
 use crate::cli::output::{CliError, CliResult, Exit, Output};
 use crate::cli::systemd::{Priority, is_journal};
 use crate::cli::{
-    add, backup, bench, cluster, completion, dump, explain, health, hints, index, key, keyspace, kv, load,
-    lock, manual, output, query, repair, scan, shell, site, status, top, touch, transact, user, watch,
+    add, backup, bench, cluster, completion, dump, explain, health, hints, history, index, key, keyspace, kv,
+    load, lock, manual, output, query, repair, scan, shell, site, status, top, touch, transact, user, watch,
     workers,
 };
 
@@ -71,6 +71,8 @@ enum Verb {
     Scan(scan::ScanArgs),
     Query(query::QueryArgs),
     Watch(watch::WatchArgs),
+    #[command(subcommand)]
+    History(history::HistoryVerb),
     Load(load::LoadArgs),
     Dump(dump::DumpArgs),
     #[command(subcommand)]
@@ -207,6 +209,7 @@ impl Verb {
             Verb::Scan(args) => global.run(args.run(global)),
             Verb::Query(args) => global.run(args.run(global)),
             Verb::Watch(args) => block_on(args.run(global)),
+            Verb::History(verb) => verb.run(global),
             Verb::Load(args) => global.run(args.run(global)),
             Verb::Dump(args) => global.run(args.run(global)),
             Verb::Backup(verb) => block_on(verb.run(global)),

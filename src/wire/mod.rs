@@ -5,6 +5,7 @@
 
 pub mod conditional;
 pub mod failure;
+pub mod history;
 pub mod kv;
 pub mod reports;
 pub mod transaction;

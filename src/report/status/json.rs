@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{failures, trends, verdict};
 use crate::proto;
-use crate::report::{indexes, sites};
+use crate::report::{histories, indexes, sites};
 
 /// How many partitions each node gets and gives away.
 pub fn moves_json(moves: &[proto::NodeMoves]) -> Value {
@@ -152,6 +152,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         "keyspaces": status.keyspaces.iter().map(served).collect::<Vec<_>>(),
         "backups": status.backups.iter().map(backup).collect::<Vec<_>>(),
         "sites": sites::to_json(status),
+        "history": status.histories.as_ref().map(histories::to_json),
         "restoring": status.restoring,
         "unbuilt_indexes": status.unbuilt_indexes.iter().map(indexes::unbuilt_json).collect::<Vec<_>>(),
         "change": change_json(status.change.as_ref()),

@@ -6,7 +6,7 @@ use super::verdict::way_out;
 use super::words::{self, full_disk, refused_line};
 use super::{failures, trends};
 use crate::proto;
-use crate::report::{indexes, sites};
+use crate::report::{histories, indexes, sites};
 use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
 use crate::types::limits::QUARANTINE_WAITING;
@@ -27,7 +27,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
         ("map_problem", line(&status.map_problem)),
         ("upgrade", level_line(status) + &line(&status.upgrade)),
-        ("restores", status.restoring.iter().map(|name| closed_line(name)).collect()),
+        ("restores", status.restoring.iter().map(|name| closed_line(status, name)).collect()),
         ("full_disks", nodes().filter_map(full_disk_line).collect()),
         ("slowdown", trends::slowdown_lines(status)),
         ("forecasts", trends::forecast_lines(status)),
@@ -36,6 +36,8 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("damage", nodes().map(damage_lines).collect()),
         ("sites", sites::status_lines(status)),
         ("site_clocks", sites::clock_lines(status)),
+        ("history_lags", status.histories.iter().map(histories::lag_lines).collect()),
+        ("enablings", status.histories.iter().map(histories::enabling_lines).collect()),
         ("indexes", indexes::status_lines(status)),
         ("backlogs", trends::backlog_lines(status)),
         ("tombstones", nodes().filter_map(|node| tombstone_line(status, node)).collect()),
@@ -59,11 +61,13 @@ fn level_line(status: &proto::StatusResponse) -> String {
     format!("the cluster has level {level}, not yet {newest}{so}\n")
 }
 
-fn closed_line(name: &str) -> String {
-    format!(
-        "keyspace {} is closed until its restore is complete; if `quoral backup restore` was stopped, run it again\n",
-        printable(name)
-    )
+fn closed_line(status: &proto::StatusResponse, name: &str) -> String {
+    let is_from_history = status.histories.iter().flat_map(|all| &all.restoring).any(|target| target == name);
+    let advice = match is_from_history {
+        true => "the nodes fill it from a history",
+        false => "if `quoral backup restore` was stopped, run it again",
+    };
+    format!("keyspace {} is closed until its restore is complete; {advice}\n", printable(name))
 }
 
 /// The lines about changes of the cluster's nodes: the one that goes on, and those that are staged.

@@ -1,0 +1,85 @@
+//! The positions and changes of a history as messages. A node writes them, and the command line reads them back for backups.
+
+use crate::api::expires_for_wire;
+use crate::proto;
+use crate::types::error::Invalid;
+use crate::types::ids::LogId;
+use crate::types::key::Key;
+use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
+use crate::types::time::WallMs;
+use crate::types::value_kind::ValueKind;
+use crate::version::cas::outbox::{Change, Image, Origin};
+use crate::version::hlc::Stamp;
+use crate::version::payload::Payload;
+
+pub fn position(log: LogId, shard: Shard, at: LogPosition) -> proto::HistoryPosition {
+    let LogPosition { page: PageId { volume, number }, place } = at;
+    proto::HistoryPosition { log: log.0, shard: shard.0.into(), volume: volume.0, page: number, place }
+}
+
+/// The part of a position by which those of one shard are ordered.
+pub fn read_position(told: proto::HistoryPosition) -> LogPosition {
+    LogPosition { page: PageId { volume: VolumeNumber(told.volume), number: told.page }, place: told.place }
+}
+
+/// The error names `field`. Whether the log has this shard is not checked.
+pub fn read_shard(field: &str, told: proto::HistoryPosition) -> Result<Shard, Invalid> {
+    let too_large = |_| Invalid::new(field, format!("names the shard {}, which no history has", told.shard));
+    u16::try_from(told.shard).map(Shard).map_err(too_large)
+}
+
+fn image(Image { stamp, payload, kind, expires_at }: Image) -> proto::HistoryImage {
+    let value = match payload {
+        Payload::Value(value) => Some(proto::Sibling {
+            value,
+            stamp: stamp.0,
+            expires_at_ms: expires_for_wire(expires_at),
+            r#type: kind.collection().unwrap_or_default().into(),
+        }),
+        Payload::Tombstone => None,
+    };
+    proto::HistoryImage { stamp: stamp.0, value }
+}
+
+/// Fails for a kind of value that only a newer release knows.
+pub fn read_image(told: proto::HistoryImage) -> Result<Image, Invalid> {
+    let stamp = Stamp(told.stamp);
+    let Some(proto::Sibling { value, expires_at_ms, r#type, .. }) = told.value else {
+        return Ok(Image { stamp, ..Image::ABSENT });
+    };
+    let kind = if r#type.is_empty() { ValueKind::Bytes } else { ValueKind::named(&r#type)? };
+    let expires_at = (expires_at_ms > 0).then_some(WallMs(expires_at_ms));
+    Ok(Image { stamp, payload: Payload::Value(value), kind, expires_at })
+}
+
+pub fn change(position: proto::HistoryPosition, key: &Key, change: Change) -> proto::HistoryChange {
+    let origin = match change.origin {
+        Origin::Client => proto::HistoryOrigin::Client,
+        Origin::Expiry => proto::HistoryOrigin::Expiry,
+        Origin::Transaction => proto::HistoryOrigin::Transaction,
+    };
+    proto::HistoryChange {
+        position: Some(position),
+        key: key.partition_key().clone(),
+        sort: key.sort_key().clone(),
+        time_ms: change.wall.0,
+        origin: origin.into(),
+        old: Some(image(change.old)),
+        new: Some(image(change.new)),
+    }
+}
+
+pub fn read_change(told: proto::HistoryChange) -> Result<(Key, Change), Invalid> {
+    let origin = match told.origin() {
+        proto::HistoryOrigin::Client => Origin::Client,
+        proto::HistoryOrigin::Expiry => Origin::Expiry,
+        proto::HistoryOrigin::Transaction => Origin::Transaction,
+    };
+    let change = Change {
+        wall: WallMs(told.time_ms),
+        origin,
+        old: read_image(told.old.unwrap_or_default())?,
+        new: read_image(told.new.unwrap_or_default())?,
+    };
+    Ok((Key::new(told.key, told.sort)?, change))
+}
