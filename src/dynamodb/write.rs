@@ -26,6 +26,8 @@ pub enum Change {
     Update(ItemUpdate),
     /// A `ConditionCheck` of a transaction. It needs level 13.
     Keep,
+    /// The delete of an item whose time to live has ended, as a history shows it. It needs level 14.
+    Expire,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -121,7 +123,7 @@ impl ItemWrite {
     pub fn verb(&self) -> &'static str {
         match self.change {
             Change::Put(_) => "PutItem",
-            Change::Delete => "DeleteItem",
+            Change::Delete | Change::Expire => "DeleteItem",
             Change::Update(_) => "UpdateItem",
             Change::Keep => "ConditionCheck",
         }
@@ -136,7 +138,7 @@ impl ItemWrite {
     pub fn grows(&self) -> bool {
         match &self.change {
             Change::Put(_) => true,
-            Change::Delete | Change::Keep => false,
+            Change::Delete | Change::Keep | Change::Expire => false,
             Change::Update(change) => !change.update.only_removes(),
         }
     }
@@ -145,7 +147,7 @@ impl ItemWrite {
     pub fn bytes(&self) -> usize {
         let change = match &self.change {
             Change::Put(json) => json.len(),
-            Change::Delete | Change::Keep => 0,
+            Change::Delete | Change::Keep | Change::Expire => 0,
             Change::Update(change) => change.update.memory(),
         };
         (change + self.condition.as_ref().map_or(0, Condition::memory)).min(VALUE_BYTES_MAX)
@@ -174,14 +176,14 @@ impl ItemWrite {
             Change::Put(json) if self.wanted.capacity => {
                 Updated { item: Item::from_json(json)?, written: Item::default() }
             }
-            Change::Put(_) | Change::Delete | Change::Keep => Updated::default(),
+            Change::Put(_) | Change::Delete | Change::Keep | Change::Expire => Updated::default(),
             Change::Update(change) => change.apply(&old)?,
         };
         let effect = match &self.change {
             Change::Put(json) => Effect::Store(json.clone()),
-            Change::Delete if stored.is_some() => Effect::Delete,
+            Change::Delete | Change::Expire if stored.is_some() => Effect::Delete,
             Change::Update(_) if !new.is_empty() => Effect::Store(new.to_stored()?),
-            Change::Delete | Change::Update(_) | Change::Keep => Effect::Keep,
+            Change::Delete | Change::Update(_) | Change::Keep | Change::Expire => Effect::Keep,
         };
         let json = |item: &Item| if item.is_empty() { None } else { Some(item.to_json()) };
         let attributes = match (self.wanted.attributes, &self.change) {
@@ -189,7 +191,9 @@ impl ItemWrite {
             (Returned::AllNew, Change::Update(_)) => json(&new),
             (Returned::UpdatedOld, Change::Update(change)) => json(&change.update.changed_paths()?.of(&old)),
             (Returned::UpdatedNew, Change::Update(_)) => json(&written),
-            (Returned::Nothing, _) | (_, Change::Put(_) | Change::Delete | Change::Keep) => None,
+            (Returned::Nothing, _) | (_, Change::Put(_) | Change::Delete | Change::Keep | Change::Expire) => {
+                None
+            }
         };
         let size = if self.wanted.capacity { old.size().max(new.size()).max(1) } else { 0 };
         Ok((ItemReply::Applied { attributes, write_units: size.div_ceil(WRITE_UNIT_BYTES) }, effect))

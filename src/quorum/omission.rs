@@ -7,7 +7,7 @@
 //! | --- | --- | --- |
 //! | 1 | Pages are merged only if all have left out the same records. Otherwise they are *disputed*, and the scan reads again | the stale value of one replica is returned, or a delete that one replica has is not written back |
 //! | 2 | A value is dead only by the coordinator's time, which is part of the request | a replica whose clock is ahead hides a live row |
-//! | 3 | A `cas` record is dead only if it is a tombstone that no transaction holds, and a vote of the present epoch | an undecided delete or an undecided expiry is told |
+//! | 3 | A `cas` record is dead only if it is a tombstone without a hold or an outbox, and a vote of the present epoch | an undecided delete or an undecided expiry is told |
 //! | 4 | A page that may leave out no more has the next dead row as its last entry | the cursor can't advance |
 //! | 5 | The first dispute asks another replica. After that the scan keeps to the same replicas | one replica that differs makes each scan search, or the search loses the difference and never repairs it |
 //! | 6 | Further disputes lower the limit of the omission, down to a page with all records. That page repairs the difference | the scan never ends |
@@ -24,7 +24,7 @@ use crate::version::record::Record;
 /// The limit of an omission grows and shrinks by this factor while a scan looks for a difference.
 const SEARCH_FACTOR: u64 = 4;
 
-/// The time from which on a record has no value for readers. `None` if that time never comes, or if a transaction holds the key.
+/// The time from which on a record has no value for readers. `None` if that time never comes, or if the key has a hold or an outbox.
 pub fn valueless_from(record: &Record) -> Option<WallMs> {
     record.dead_since()?;
     record.values(WallMs(0)).iter().try_fold(WallMs(0), |latest, live| Some(latest.max(live.expires_at?)))

@@ -175,12 +175,14 @@ pub fn decode_for_get(bytes: &[u8]) -> Result<Record, BadBytes> {
     Ok(Record::Cas(CasVersion { ballot, is_vote, register, receipts: Receipts::default() }.into()))
 }
 
-/// An encoded record as a backup gets it. A restore drops receipts and holds anyway, and older releases can't decode all of them.
+/// An encoded record as a backup gets it. A restore drops receipts, holds and outboxes anyway, and older releases can't decode all of them.
 pub fn for_backup(bytes: Bytes) -> Result<Bytes, BadBytes> {
     let [RECORD_MARKER, FORMAT_VERSION, CAS, ..] = bytes[..] else { return Ok(bytes) };
     let mut record = decode_for_get(&bytes)?;
     if let Record::Cas(version) = &mut record {
-        std::sync::Arc::make_mut(version).register.hold = None;
+        let register = &mut std::sync::Arc::make_mut(version).register;
+        register.hold = None;
+        register.outbox = None;
     }
     Ok(encode_record(&record).into())
 }

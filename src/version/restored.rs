@@ -61,6 +61,7 @@ pub fn restored(bytes: &[u8], conflicts: Conflicts) -> Result<Record, Unfit> {
             version.ballot = ballot_of(version.register.stamp);
             version.is_vote = false;
             version.register.hold = None;
+            version.register.outbox = None;
             version.receipts = Receipts::default();
         }
     }
@@ -93,7 +94,11 @@ pub fn hashed(bytes: &[u8]) -> Result<Vec<u8>, BadBytes> {
     match &mut record {
         Record::Lww(version) => hash(&mut version.payload),
         Record::Siblings(set) => set.iter_mut().for_each(|sibling| hash(&mut sibling.payload)),
-        Record::Cas(version) => hash(&mut Arc::make_mut(version).register.payload),
+        Record::Cas(version) => {
+            let register = &mut Arc::make_mut(version).register;
+            hash(&mut register.payload);
+            register.outbox = None;
+        }
     }
     Ok(codec::encode_record(&record))
 }

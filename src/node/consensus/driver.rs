@@ -291,6 +291,8 @@ impl RunningKey {
 
     fn plan(&mut self) -> Plan {
         let Consensus { me, acceptor, links, maps, .. } = &*self.consensus;
+        // The number is taken before the map is read. So a fence that follows a new map also ends each round under an older one.
+        let number = acceptor.voter.promises.lock().issue();
         let map = maps.current();
         // If the keyspace was dropped, the old route stays, and the replicas refuse.
         if map.version != self.route.map.version
@@ -327,18 +329,18 @@ impl RunningKey {
         let random = maps.env.random();
         let quick = self.consensus.may_vote_quickly(&self.route).then_some(*me);
         let is_usual_coordinator = quick.is_some() && self.route.homes.first() == Some(me);
-        let mut promises = acceptor.voter.promises.lock();
-        let ballot =
-            CasBallot { epoch: self.route.owners().epoch, number: promises.issue(), process, sequel: 0 };
+        let ballot = CasBallot { epoch: self.route.owners().epoch, number, process, sequel: 0 };
+        let open_log = self.route.map.modes.histories.open_log(self.route.keyspace.id);
+        let low_water = acceptor.voter.promises.lock().low_water();
         Plan {
             ballot,
-            low_water: promises.low_water(),
+            low_water,
             voters,
             has_room,
             quick,
             is_usual_coordinator,
             moment,
-            logging: Logging::UNKNOWN,
+            logging: Logging { as_of: self.route.map.version, open: open_log.map(|(id, _)| id) },
             random,
         }
     }

@@ -19,7 +19,7 @@ use crate::ring::ledger::LEDGER;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
-use crate::types::limits::{HOLD_LOOK, TRANSACTION_WIDTH};
+use crate::types::limits::{HOLD_LOOK, RETRY_DELAY, TRANSACTION_WIDTH};
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
 use crate::version::cas::holder::{Holder, Release, RunBy, Token};
@@ -27,6 +27,8 @@ use crate::version::cas::receipts::Obstacle;
 
 /// The pause before a write is tried again, while a running transaction holds its key.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2);
+/// The same while its outbox is full. A filer needs three rounds to make room.
+const ASK_FOR_ROOM_AFTER: Duration = Duration::from_millis(10);
 /// A backup waits for many holds at once, so its pauses grow up to this. Each read of the ledger competes with the commit.
 const BACKUP_ASKS_WITHIN: Duration = Duration::from_millis(16);
 
@@ -41,13 +43,26 @@ pub fn caused_by(step: Failure, applied: Applied) -> Failure {
     }
 }
 
+/// The failure of a write that has waited in vain for room in the outbox of its key.
+pub fn throttled() -> Failure {
+    let text = "the key's earlier changes are not in the keyspace's history yet: the key is written too fast, or the \
+                history lacks a majority or room on the disks (see `quoral status`)";
+    Failure::with_text(Cause::Overloaded(RETRY_DELAY), text)
+}
+
 fn outdated_map() -> Failure {
     Failure::with_text(Cause::Unavailable, "this node does not have the newest cluster map yet")
 }
 
+/// A write with very little time would end as "may have been applied".
+fn last_try_before(deadline: Mono, now: Mono) -> Mono {
+    deadline.minus(Duration::from_micros(deadline.micros_since(now) / 5))
+}
+
 impl Consensus {
     /// Runs a command, on any node. If a transaction holds the key, a read follows rule 7 of `src/quorum/transaction/mod.rs`, and a
-    /// write waits. It fails as [`Cause::Conflict`] if its time is nearly up.
+    /// write waits. It fails as [`Cause::Conflict`] if its time is nearly up. A write also waits for a full outbox, and then
+    /// fails as [`throttled`].
     pub async fn run(
         self: &Arc<Self>,
         route: &Route,
@@ -60,6 +75,17 @@ impl Consensus {
         let mut last_try = None;
         let failure = loop {
             let mut decision = self.dispatch(route, key, &command, &mut is_in_doubt, deadline).await?;
+            let now = self.acceptor.clock.mono();
+            if let Err(Obstacle::OutboxFull(log)) = decision.result.outcome {
+                // The report of the last write may have been lost with its filer.
+                self.unfiled.add(log, route.partition, key.clone());
+                if now + ASK_FOR_ROOM_AFTER >= *last_try.get_or_insert(last_try_before(deadline, now)) {
+                    self.acceptor.metrics.history.throttled_writes.inc();
+                    break throttled();
+                }
+                sleep(ASK_FOR_ROOM_AFTER).await;
+                continue;
+            }
             let found = &decision.result.found;
             let in_the_way = match decision.result.outcome {
                 Err(Obstacle::Held(holder)) => Some(InTheWay { holder, must_end: true }),
@@ -72,11 +98,7 @@ impl Consensus {
                 decision.result.found.hold = None;
                 return Ok(decision);
             };
-            // A write with very little time would end as "may have been applied".
-            let now = self.acceptor.clock.mono();
-            let last_try = *last_try
-                .get_or_insert(deadline.minus(Duration::from_micros(deadline.micros_since(now) / 5)));
-            if now >= last_try {
+            if now >= *last_try.get_or_insert(last_try_before(deadline, now)) {
                 break Failure::early(Cause::Conflict);
             }
             match self.finish(holder.token, Goal::Key(self.met(route, key, holder, must_end)), deadline).await

@@ -22,6 +22,7 @@ use futures_util::future::join_all;
 
 use crate::dynamodb::expiry::Due;
 use crate::dynamodb::table::EXPIRY_INDEX;
+use crate::dynamodb::write::Change;
 use crate::node::admission::Admission;
 use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
@@ -233,7 +234,11 @@ impl Expiry {
     ) -> Result<bool, Failure> {
         let Some((id, index)) = map.modes.index(keyspace, EXPIRY_INDEX) else { return Ok(false) };
         let due = Due::at(self.wall());
-        let Some(delete) = due.delete(keyspace, &map.modes.tables[&keyspace]) else { return Ok(false) };
+        let Some(mut delete) = due.delete(keyspace, &map.modes.tables[&keyspace]) else { return Ok(false) };
+        // Only a history needs the difference, and older releases know only the plain delete.
+        if map.modes.histories.open_log(keyspace).is_some() {
+            delete.change = Change::Expire;
+        }
         if map.modes.restoring.contains_key(&keyspace) {
             return Ok(false);
         }

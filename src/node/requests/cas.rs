@@ -14,6 +14,7 @@ use super::context::{client_context, context_of_stamp};
 use super::items;
 use super::read_driver::Repairs;
 use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, WriteDone, WriteRequest};
+use crate::node::consensus::holds::throttled;
 use crate::quorum::page::RecordPage;
 use crate::ring::release::Feature;
 use crate::ring::route::Route;
@@ -81,6 +82,7 @@ fn failure_of(obstacle: Obstacle) -> Failure {
     match obstacle {
         Obstacle::IdTaken => Invalid::new("request_id", "was used for another write of this key").into(),
         Obstacle::Held(_) => Failure::early(Cause::Conflict),
+        Obstacle::OutboxFull(_) => throttled(),
         Obstacle::Forgotten => {
             let text = "the key was written so often since an earlier attempt that its outcome is forgotten";
             Failure::with_text(Cause::TooFewAcks, text).in_doubt()
@@ -263,7 +265,7 @@ impl Coordinator {
         Some(&version.register).filter(|register| !register.has_expired(self.clock.wall_range().latest))
     }
 
-    /// Reads a key from a majority, and counts their replies. The register may be held. It is `None` if the key's coordinator must be asked.
+    /// Reads a key from a majority, and counts their replies. The register may have a hold and an outbox. It is `None` if the key's coordinator must be asked.
     pub(super) async fn read_majority(
         self: &Arc<Self>,
         route: &Route,
@@ -288,7 +290,7 @@ impl Coordinator {
         deadline: Mono,
     ) -> Result<Register, Failure> {
         match self.read_majority(route, key, deadline).await {
-            Ok((Some(register), _)) => Ok(register),
+            Ok((Some(register), _)) => Ok(register.without_outbox()),
             Err(failure) if !Coordinator::may_read_again(&failure) => Err(failure),
             Ok((None, _)) | Err(_) => {
                 let read =

@@ -223,6 +223,9 @@ fn version_json(version: &Version<'_>, now: WallMs) -> Value {
             if let Some(hold) = &cas.register.hold {
                 set("held_by", hex(&hold.holder.token.0).into());
             }
+            if let Some(outbox) = &cas.register.outbox {
+                set("unfiled_changes", outbox.entries.len().into());
+            }
         }
         Name::Sibling(dot, past) => {
             set("dot", dot_json(&dot.actor, dot.counter));
@@ -255,6 +258,9 @@ fn version_text(version: &Version<'_>, now: WallMs) -> String {
             rows.push(("voted", if cas.is_vote { "yes" } else { "no, it is a copy" }.into()));
             if let Some(hold) = &cas.register.hold {
                 rows.push(("held", format!("by transaction {}", hex(&hold.holder.token.0))));
+            }
+            if let Some(outbox) = &cas.register.outbox {
+                rows.push(("unfiled changes", outbox.entries.len().to_string()));
             }
         }
         Name::Lww(node) => rows.push(("version", format!("{}@{node}", version.stamp))),

@@ -7,7 +7,6 @@ use crate::types::error::Applied;
 use crate::types::limits::HOLD_WAIT;
 use crate::types::time::Mono;
 use crate::version::cas::command::{Command, CommandResult};
-use crate::version::cas::holder::Holder;
 use crate::version::cas::receipts::{Obstacle, Serial};
 use crate::version::cas::version::CasBallot;
 use crate::version::hlc::Stamp;
@@ -23,8 +22,8 @@ pub(super) struct Pending {
     pub result: Option<CommandResult>,
     /// Whether the latest draft has left it out, because it needs room (rule 14).
     pub lacks_room: bool,
-    /// These two are set once the command has met a hold.
-    parked_behind: Option<Holder>,
+    /// These two are set once the command has met a hold or a full outbox.
+    parked_behind: Option<Obstacle>,
     pub parked_until: Option<Mono>,
 }
 
@@ -66,18 +65,18 @@ impl Pending {
         Effect::Answer(self.id, Ok(Decision { result, ballot }))
     }
 
-    pub fn awaited_holder(&self) -> Option<Holder> {
+    pub fn awaited(&self) -> Option<Obstacle> {
         match self.result.as_ref()?.outcome {
-            Err(Obstacle::Held(holder)) if self.command.waits() => Some(holder),
+            Err(obstacle) if obstacle.passes() && self.command.waits() => Some(obstacle),
             Ok(_) | Err(_) => None,
         }
     }
 
-    pub fn park(&mut self, now: Mono, holder: Holder) {
+    pub fn park(&mut self, now: Mono, obstacle: Obstacle) {
         // The answer must still reach the sender in time.
         let wait = HOLD_WAIT.min(Duration::from_micros(self.deadline.micros_since(now) / 4));
         // While the queue moves, the command keeps its place.
-        let is_moving = self.parked_behind.replace(holder) != Some(holder);
+        let is_moving = self.parked_behind.replace(obstacle) != Some(obstacle);
         if self.parked_until.is_none() || (is_moving && wait == HOLD_WAIT) {
             self.parked_until = Some(now + wait);
         }

@@ -6,7 +6,7 @@
 //! 3. A command fails as [`Applied::No`] only if no version with its effect was sent, or a newer one without it is decided.
 //!
 //! A write that meets the hold of a transaction is *parked* for a moment, and is judged again in each version. So the version that
-//! releases the key also gives it to the write that has waited longest.
+//! releases the key also gives it to the write that has waited longest. A write waits for the trim of a full outbox in the same way.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -448,10 +448,10 @@ impl Proposer {
         for mut pending in self.batch.drain(..) {
             if pending.lacks_room {
                 effects.push(Effect::Answer(pending.id, Err(Applied::No)));
-            } else if let Some(holder) = pending.awaited_holder()
+            } else if let Some(obstacle) = pending.awaited()
                 && self.parked.len() < HOLD_WAITERS
             {
-                pending.park(now, holder);
+                pending.park(now, obstacle);
                 self.parked.push(pending);
             } else {
                 effects.push(pending.answer(ballot_of(&decided)));

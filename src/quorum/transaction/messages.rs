@@ -8,7 +8,7 @@ use crate::types::ids::Nonce;
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::command::CommandResult;
 use crate::version::cas::holder::{AttemptId, Holder, Token};
-use crate::version::cas::receipts::{Obstacle, Outcome};
+use crate::version::cas::receipts::Outcome;
 use crate::version::hlc::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -48,7 +48,7 @@ impl Plan {
 /// What is known about the hold on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HoldState {
-    /// The key was not asked yet, or another transaction had it.
+    /// The key was not asked yet, or another transaction had it, or its outbox was full.
     Wanted,
     /// The key is held exactly if [`Outcome::has_effect`]. The commit must exceed the stamp.
     Judged(Outcome, Stamp),
@@ -62,7 +62,7 @@ impl HoldState {
     pub fn of(result: &CommandResult, was_sent_twice: bool) -> HoldState {
         match result.outcome {
             Ok(outcome) => HoldState::Judged(outcome, result.found.stamp),
-            Err(Obstacle::Held(_)) if !was_sent_twice => HoldState::Wanted,
+            Err(obstacle) if obstacle.passes() && !was_sent_twice => HoldState::Wanted,
             Err(_) => HoldState::Crossed,
         }
     }

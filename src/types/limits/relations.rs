@@ -3,7 +3,8 @@
 use super::*;
 
 const _: () = assert!(VALUE_BYTES_DEFAULT <= VALUE_BYTES_MAX);
-const _: () = assert!(VALUE_BYTES_MAX * 2 < RECORD_BYTES_MAX);
+// Beside a nearly full outbox, a `cas` record has two values: its own, and one in its hold or in the last entry.
+const _: () = assert!(VALUE_BYTES_MAX * 2 + OUTBOX_BYTES + (1 << 20) < RECORD_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX * N_MAX as usize + (1 << 20) < MESSAGE_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX + (1 << 20) < LINK_BYTES);
 const _: () = assert!(VALUE_BYTES_MAX / 3 * 4 * 2 < ROW_LINE_BYTES && VALUE_BYTES_MAX < LOAD_BYTES_IN_FLIGHT);

@@ -146,6 +146,15 @@ impl Mutation {
         }
     }
 
+    /// Whether it may give its key a new value. Only such a write waits for a full outbox. A delete adds one more entry at most.
+    pub fn may_store(&self) -> bool {
+        match self {
+            Mutation::Delete | Mutation::Check | Mutation::Get => false,
+            Mutation::Item(write) => matches!(write.change, Change::Put(_) | Change::Update(_)),
+            _ => true,
+        }
+    }
+
     /// Whether it can't change its key.
     pub fn is_check(&self) -> bool {
         matches!(self, Mutation::Check | Mutation::Get)
@@ -203,7 +212,7 @@ impl Command {
         }
     }
 
-    /// Whether it waits if another transaction holds its key.
+    /// Whether it waits if another transaction holds its key, or the outbox is full.
     pub fn waits(&self) -> bool {
         matches!(self, Command::Write(_) | Command::Hold { waits: true, .. })
     }

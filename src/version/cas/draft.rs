@@ -16,9 +16,10 @@ use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
 use super::version::{CasBallot, CasVersion, Hold, PendingChange, Register};
-use crate::dynamodb::write::{Effect, ItemReply, ItemWrite};
+use crate::dynamodb::write::{Change, Effect, ItemReply, ItemWrite};
 use crate::redis::slot::Decoded;
 use crate::types::hash;
+use crate::types::ids::LogId;
 use crate::types::limits::{
     ANNEX_BYTES, CAS_RECEIPT_VERSIONS, CAS_RECEIPTS, CAS_RECEIPTS_IN_DOUBT, CAS_RECEIPTS_UNDECIDED,
 };
@@ -59,7 +60,8 @@ pub struct Draft {
     receipts: Receipts,
     annex: Annex,
     has_older_releases: bool,
-    logging: Logging,
+    /// The log that gets the changes. The outbox of `register` belongs to it.
+    log: Option<LogId>,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
@@ -76,20 +78,23 @@ impl Draft {
         Draft::with_logging(base, now, Logging::UNKNOWN)
     }
 
-    /// Like [`Draft::new`], for a keyspace that may have a history.
+    /// Like [`Draft::new`], for a keyspace that may have a history. The outbox of a closed log is thrown away.
     pub fn with_logging(base: Option<&CasVersion>, now: Moment, logging: Logging) -> Draft {
         let none = Receipts::default();
         let receipts = base.map_or(&none, |base| &base.receipts);
+        let mut register = base.map_or(Register::ABSENT, |base| base.register.clone());
+        let log = logging.log_of(&register);
+        let of_closed_log = register.outbox.take_if(|outbox| Some(outbox.log) != log);
         let mut draft = Draft {
-            register: base.map_or(Register::ABSENT, |base| base.register.clone()),
+            register,
             decoded: Decoded::default(),
             receipts: receipts.next(now.mono),
             annex: Annex::default(),
             has_older_releases: false,
-            logging,
+            log,
             now,
             is_aging: receipts.is_made_by(now.mono.process),
-            is_changed: false,
+            is_changed: of_closed_log.is_some(),
             interpreter: Interpreter::default(),
             reply: None,
             released: Vec::new(),
@@ -155,7 +160,7 @@ impl Draft {
             Command::Hold { write, .. } => write.mutation == Mutation::Get && outcome.is_ok(),
             Command::Release(_) | Command::Recall(_) | Command::Trim(_) => false,
         };
-        let found = if tells_value { Register { outbox: None, ..self.register.clone() } } else { untold };
+        let found = if tells_value { self.register.without_outbox() } else { untold };
         CommandResult { outcome, found, reply: None }
     }
 
@@ -221,8 +226,12 @@ impl Draft {
 
     fn expire(&mut self) {
         if self.register.has_expired(self.now.wall.earliest) {
-            self.replace(Image { stamp: self.next_stamp(), ..Image::ABSENT }, Origin::Expiry);
+            self.end_life();
         }
+    }
+
+    fn end_life(&mut self) {
+        self.replace(Image { stamp: self.next_stamp(), ..Image::ABSENT }, Origin::Expiry);
     }
 
     /// A stored tombstone needs a stamp, because its grace begins there.
@@ -246,6 +255,12 @@ impl Draft {
             return Err(Obstacle::Held(other));
         }
         let is_allowed = write.condition.as_ref().is_none_or(|condition| condition.holds(&self.register));
+        if is_allowed
+            && write.mutation.may_store()
+            && let Some(outbox) = self.register.outbox.as_ref().filter(|outbox| outbox.is_full())
+        {
+            return Err(Obstacle::OutboxFull(outbox.log));
+        }
         let outcome = match holder {
             _ if !is_allowed => Outcome::Unchanged,
             Some(holder) => self.hold(write, holder),
@@ -269,7 +284,7 @@ impl Draft {
         }
         let outcome = self.write_once(write, Some(holder), sent_in);
         let is_last_sending = !waits && !write.attempt.is_first;
-        if is_last_sending && holder.run_by.is_some() && matches!(outcome, Err(Obstacle::Held(_))) {
+        if is_last_sending && holder.run_by.is_some() && outcome.is_err_and(Obstacle::passes) {
             // If the first sending still arrives, it finds its id taken.
             let other = write.fingerprint().map(|byte| !byte);
             self.is_changed |= self.receipts.add(write.attempt, other, Outcome::Unchanged);
@@ -363,7 +378,11 @@ impl Draft {
     fn write_item(&mut self, write: &ItemWrite, attempt: Attempt) -> Outcome {
         let (reply, effect) = write.run(self.register.value());
         let outcome = self.note_reply(ProgramReply::Encoded(reply.encode()), effect != Effect::Keep, attempt);
-        self.store_item(effect);
+        if write.change == Change::Expire && effect == Effect::Delete {
+            self.end_life();
+        } else {
+            self.store_item(effect);
+        }
         outcome
     }
 
@@ -419,8 +438,7 @@ impl Draft {
     }
 
     fn replace(&mut self, new: Image, origin: Origin) {
-        let log = self.logging.log_of(&self.register);
-        self.register.replace(new, log, self.now.wall.believed, origin);
+        self.register.replace(new, self.log, self.now.wall.believed, origin);
         self.decoded = Decoded::default();
         self.is_changed = true;
     }

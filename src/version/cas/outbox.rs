@@ -139,6 +139,11 @@ impl Register {
         self.outbox.as_deref().filter(|outbox| outbox.log == log)
     }
 
+    /// The register as a reader gets it.
+    pub fn without_outbox(&self) -> Register {
+        Register { outbox: None, ..self.clone() }
+    }
+
     /// The changes that wait for this log. The oldest is first.
     pub fn changes(&self, log: LogId) -> Vec<Change> {
         let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return Vec::new() };
@@ -153,14 +158,14 @@ impl Register {
         entries.iter().zip(later_images).map(change).collect()
     }
 
-    /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent. Any other
-    /// outbox is thrown away, because its log is closed.
+    /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent.
     pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, wall: WallMs, origin: Origin) {
-        let mut outbox = self.outbox.take().filter(|outbox| Some(outbox.log) == log);
+        let mut outbox = self.outbox.take();
         if let Some(log) = log
             && (self.value().is_some() || new.value().is_some())
         {
             let outbox = outbox.get_or_insert_with(|| Arc::new(Outbox { log, entries: Vec::new() }));
+            assert_eq!(outbox.log, log, "entries would pass into another log");
             Arc::make_mut(outbox).entries.push(Entry {
                 stamp: new.stamp,
                 wall,

@@ -29,7 +29,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
-use crate::types::ids::{Nonce, RequestId};
+use crate::types::ids::{LogId, Nonce, RequestId};
 use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, CAS_RETRIES, REQUEST_MEMORY};
 use crate::types::time::{ClockReading, WallMs, millis};
 use crate::version::hlc::Stamp;
@@ -209,6 +209,15 @@ pub enum Obstacle {
     TooManyPinned,
     /// A transaction holds the key.
     Held(Holder),
+    /// The key's earlier changes must first go into this log. It needs level 14.
+    OutboxFull(LogId),
+}
+
+impl Obstacle {
+    /// Whether it usually ends in a moment, by a release or a trim. A write may then wait for that.
+    pub fn passes(self) -> bool {
+        matches!(self, Obstacle::Held(_) | Obstacle::OutboxFull(_))
+    }
 }
 
 /// Counts the versions of a key since its last purge.

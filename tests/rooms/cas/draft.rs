@@ -84,7 +84,7 @@ impl Reference {
     }
 }
 
-fn any_write(random: &mut StdRng, stamp: Stamp) -> CasWrite {
+pub(super) fn any_write(random: &mut StdRng, stamp: Stamp) -> CasWrite {
     let mutation = match random.random_range(0..7) {
         0 => Mutation::Put(pick(random, &VALUES).into()),
         1 => Mutation::Update(pick(random, &VALUES).into()),
@@ -109,7 +109,7 @@ fn any_write(random: &mut StdRng, stamp: Stamp) -> CasWrite {
 }
 
 /// The clocks jump back and forth, as those of different coordinators do.
-fn any_moment(random: &mut StdRng) -> Moment {
+pub(super) fn any_moment(random: &mut StdRng) -> Moment {
     let mono = ClockReading {
         process: Nonce(random.random_range(0..2)),
         at: Mono(random.random_range(0..1_000_000)),

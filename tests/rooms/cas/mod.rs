@@ -3,6 +3,7 @@
 mod annexes;
 mod draft;
 mod ledger;
+mod outbox;
 mod programs;
 mod promises;
 mod receipts;

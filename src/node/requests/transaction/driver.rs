@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::api::transaction::Action;
 use crate::machine::Machine;
 use crate::node::consensus::Consensus;
-use crate::node::consensus::holds::caused_by;
+use crate::node::consensus::holds::{caused_by, throttled};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::store::disks::full_disks;
@@ -30,7 +30,7 @@ use crate::types::limits::{RETRY_DELAY, TIMEOUT_DEFAULT, TRANSACTION_KEYS, TRANS
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation};
 use crate::version::cas::holder::{AttemptId, Holder, Token};
-use crate::version::cas::receipts::Outcome;
+use crate::version::cas::receipts::{Obstacle, Outcome};
 use crate::version::cas::version::Register;
 
 /// The last tenth of a request's time is kept for the commit and the releases. A hold or an amendment that came later would be
@@ -325,13 +325,18 @@ impl Driver {
         for some in changed.chunks(TRANSACTION_WIDTH) {
             let results = join_all(some.iter().map(|at| self.hold(&self.parts[*at], holder, false))).await;
             for (at, result) in some.iter().zip(results) {
+                // An amendment can't wait, so this ends the attempt.
+                if matches!(&result, Ok((CommandResult { outcome: Err(Obstacle::OutboxFull(_)), .. }, _))) {
+                    self.consensus.acceptor.metrics.history.throttled_writes.inc();
+                    self.failure = Some(throttled());
+                }
                 states[*at] = self.hear(*at, result);
             }
         }
         self.order.iter().map(|at| states[*at]).collect()
     }
 
-    /// Also returns whether the hold was sent more than once, if it has met another holder.
+    /// Also returns whether the hold was sent more than once, if it has met another holder or a full outbox.
     async fn hold(
         &self,
         Part { route, action }: &Part,
