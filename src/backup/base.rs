@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt as _;
 
+use super::catalog::{Catalog, Selection};
 use super::chain::chains;
 use super::error::BackupError;
-use super::history::{History, Selection};
 use super::hold::{BACKUP_WITHIN, Hold, Needs};
 use super::manifest::{Job, JobName, Saved};
 use super::names::{ChainName, ManifestName, hash, label};
@@ -44,14 +44,14 @@ impl Base {
         own: &JobName,
         observer: &dyn Observer,
     ) -> Result<Base, BackupError> {
-        let history = History::list(store).await?;
+        let catalog = Catalog::list(store).await?;
         let mut last = Selection::default();
         let mut job = None;
         let mut searched_to = 0;
-        let mut files = history.files().enumerate();
+        let mut files = catalog.files().enumerate();
         while let Some((read, (name, file))) = files.next().await {
             let file = file?;
-            match history.decode(name, &file) {
+            match catalog.decode(name, &file) {
                 Err(error) if hash(&file) != name.hash => observer.note(&format!("backup: {error}")),
                 manifest => {
                     let manifest = manifest?;
@@ -80,12 +80,12 @@ impl Base {
             }
         }
         last.keyspaces.retain(|name, _| wanted.iter().any(|info| info.name == *name && info.feed));
-        let is_on_old_chain = take_younger_chains(&history, &chains, &mut last).await?;
+        let is_on_old_chain = take_younger_chains(&catalog, &chains, &mut last).await?;
         last.keyspaces.retain(|_, (_, saved)| saved.tip.takes_a_piece());
         Ok(Base {
-            number: history.names.first().map_or(1, |newest| newest.number.saturating_add(1)),
+            number: catalog.names.first().map_or(1, |newest| newest.number.saturating_add(1)),
             nonce: rand::random(),
-            names: history.names,
+            names: catalog.names,
             cluster: last.cluster,
             job,
             last: last.keyspaces,
@@ -106,8 +106,8 @@ impl Base {
         if self.last.is_empty() && self.stopped.is_empty() {
             return Ok(hold);
         }
-        let mut present: BTreeSet<_> = match History::list(store).await {
-            Ok(history) => history.names.into_iter().collect(),
+        let mut present: BTreeSet<_> = match Catalog::list(store).await {
+            Ok(catalog) => catalog.names.into_iter().collect(),
             Err(error) => {
                 hold.release().await;
                 return Err(error);
@@ -128,7 +128,7 @@ impl Base {
 ///
 /// The name of a chain has the number of the backup that began it, so only the manifests with those numbers are read.
 async fn take_younger_chains(
-    history: &History,
+    catalog: &Catalog,
     chains: &BTreeSet<ChainName>,
     last: &mut Selection,
 ) -> Result<bool, BackupError> {
@@ -137,12 +137,12 @@ async fn take_younger_chains(
     };
     let numbers: BTreeSet<u32> =
         chains.iter().filter(|chain| is_younger(chain, last)).map(|chain| chain.backup).collect();
-    let overtaken = history.only(|name| numbers.contains(&name.number));
+    let overtaken = catalog.only(|name| numbers.contains(&name.number));
     let mut files = overtaken.files();
     let mut has_replaced = false;
     while let Some((name, file)) = files.next().await {
         // A damaged manifest must not end all backups.
-        let Ok(manifest) = history.decode(name, &file?) else { continue };
+        let Ok(manifest) = catalog.decode(name, &file?) else { continue };
         for saved in manifest.keyspaces {
             if last.cluster.as_ref() == Some(&manifest.cluster) && is_younger(&saved.chain, last) {
                 last.keyspaces.insert(saved.name.clone(), (manifest.number, saved));

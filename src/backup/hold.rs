@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
+use super::catalog::{Catalog, Selection};
 use super::error::BackupError;
-use super::history::{History, Selection};
 use super::manifest::{FORMAT, MANIFEST_BYTES, from_json};
 use super::names::{CHAINS, ChainName, HOLD, ManifestName, hash};
 use super::observer::Observer;
@@ -126,7 +126,7 @@ impl Hold {
                 return Ok(None);
             }
         };
-        if !History::list(store).await?.names.contains(&manifest) {
+        if !Catalog::list(store).await?.names.contains(&manifest) {
             hold.release().await;
             return Err(store.error(&manifest.path(), "was deleted a moment ago"));
         }

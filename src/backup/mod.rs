@@ -57,10 +57,10 @@
 //! `HASH` is the first 128 bits of the file's BLAKE3, and times are milliseconds since 1970.
 
 pub mod base;
+pub mod catalog;
 pub mod chain;
 pub mod error;
 pub mod folder;
-pub mod history;
 pub mod hold;
 pub mod last_events;
 pub mod manifest;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt as _;
 
+use super::catalog::Catalog;
 use super::chain::{Chain, chains};
 use super::error::{BackupError, BackupErrorKind};
 use super::folder::DRAFT;
-use super::history::History;
 use super::hold::{BACKUP_WITHIN, Hold, Needs, holds};
 use super::manifest::{MANIFEST_BYTES, Manifest};
 use super::names::{ChainName, MANIFESTS, ManifestName, SegmentName, hash};
@@ -61,11 +61,11 @@ impl Pruned {
 
 impl Pruner<'_> {
     /// If the rule refuses a backup that the wish names, nothing is deleted.
-    pub async fn run(&self, history: History) -> Result<Pruned, BackupError> {
+    pub async fn run(&self, catalog: Catalog) -> Result<Pruned, BackupError> {
         let listed = chains(self.store).await?;
         let mut pruned = Pruned::default();
-        let (backups, broken) = self.read(&history).await?;
-        let mut plan = self.plan(&history, backups, &mut pruned.damage).await?;
+        let (backups, broken) = self.read(&catalog).await?;
+        let mut plan = self.plan(&catalog, backups, &mut pruned.damage).await?;
         let names = plan.backups.iter().map(|backup| backup.name);
         pruned.verdicts = names.zip(plan.verdicts.clone()).filter(|(_, of)| *of != Verdict::Stays).collect();
         if matches!(self.wish, Wish::Named { .. }) {
@@ -78,14 +78,14 @@ impl Pruner<'_> {
             for (backup, verdict) in plan.backups.iter().zip(&mut plan.verdicts) {
                 // On a full volume the backup stays whole until the next time.
                 if let Verdict::Shrinks(kept) = &*verdict
-                    && self.shrink(&history, backup.name, kept, plan.now).await.is_err()
+                    && self.shrink(&catalog, backup.name, kept, plan.now).await.is_err()
                 {
                     *verdict = Verdict::Stays;
                     pruned.verdicts.retain(|(name, _)| *name != backup.name);
                 }
             }
         }
-        for chain in self.unneeded(listed, &plan, history).await? {
+        for chain in self.unneeded(listed, &plan, catalog).await? {
             let mut files = self.store.list(&chain.path()).await?.files;
             files.retain(|(name, _)| SegmentName::parse(name).is_some() || name.starts_with(DRAFT));
             let bytes: u64 = files.iter().map(|(_, size)| size).sum();
@@ -102,21 +102,21 @@ impl Pruner<'_> {
         }
         if !pruned.damage.is_empty() {
             // What another command has deleted meanwhile is no damage.
-            let present = History::list(self.store).await?.names;
+            let present = Catalog::list(self.store).await?.names;
             pruned.damage.retain(|(name, _)| present.contains(name));
         }
         Ok(pruned)
     }
 
     /// Also returns the damaged manifests that the wish names. Any other one is an error, because it may name any chain.
-    async fn read(&self, history: &History) -> Result<(Vec<Backup>, Vec<ManifestName>), BackupError> {
+    async fn read(&self, catalog: &Catalog) -> Result<(Vec<Backup>, Vec<ManifestName>), BackupError> {
         let mut backups = Vec::new();
         let mut broken = Vec::new();
         let mut chains = BTreeSet::new();
-        let mut files = history.files();
+        let mut files = catalog.files();
         while let Some((name, file)) = files.next().await {
             let file = file?;
-            match history.decode(name, &file) {
+            match catalog.decode(name, &file) {
                 Ok(manifest) => backups.push(Backup::of(name, manifest, &mut chains)),
                 Err(error) if hash(&file) == name.hash => return Err(error),
                 Err(_) if matches!(&self.wish, Wish::Named { names, .. } if names.contains(&name)) => {
@@ -139,7 +139,7 @@ impl Pruner<'_> {
     /// Decides until all that the verdicts rely on is checked. The holds are read last.
     async fn plan(
         &self,
-        history: &History,
+        catalog: &Catalog,
         mut backups: Vec<Backup>,
         damage: &mut Vec<(ManifestName, BackupError)>,
     ) -> Result<Plan, BackupError> {
@@ -161,7 +161,7 @@ impl Pruner<'_> {
             }
             for (name, part, shared) in unchecked {
                 checked.insert((name, part.chain.clone()), shared);
-                let Err((number, error)) = self.check(history, name, &part, shared).await else { continue };
+                let Err((number, error)) = self.check(catalog, name, &part, shared).await else { continue };
                 if error.is_unreachable() {
                     return Err(error);
                 }
@@ -173,19 +173,19 @@ impl Pruner<'_> {
         }
     }
 
-    async fn manifest(&self, history: &History, name: ManifestName) -> Result<Manifest, BackupError> {
-        history.decode(name, &self.store.read(&name.path(), MANIFEST_BYTES).await?)
+    async fn manifest(&self, catalog: &Catalog, name: ManifestName) -> Result<Manifest, BackupError> {
+        catalog.decode(name, &self.store.read(&name.path(), MANIFEST_BYTES).await?)
     }
 
     /// An error has the number of the first file that it is about.
     async fn check(
         &self,
-        history: &History,
+        catalog: &Catalog,
         name: ManifestName,
         part: &Part,
         shared: u32,
     ) -> Result<(), (u32, BackupError)> {
-        let manifest = self.manifest(history, name).await.map_err(|error| (part.files, error))?;
+        let manifest = self.manifest(catalog, name).await.map_err(|error| (part.files, error))?;
         let chain = Chain::list(self.store, &part.chain).await.map_err(|error| (0, error))?;
         for saved in manifest.keyspaces.iter().filter(|saved| saved.chain == *part.chain) {
             chain.check_behind(saved, shared, self.observer).await?;
@@ -196,16 +196,16 @@ impl Pruner<'_> {
     /// Replaces a manifest by one with only these keyspaces. Like a backup, this needs a hold.
     async fn shrink(
         &self,
-        history: &History,
+        catalog: &Catalog,
         name: ManifestName,
         kept: &BTreeSet<String>,
         now: WallMs,
     ) -> Result<(), BackupError> {
-        let rest = self.manifest(history, name).await?.with_only(kept);
+        let rest = self.manifest(catalog, name).await?.with_only(kept);
         let chains = rest.keyspaces.iter().map(|saved| saved.chain.clone()).collect();
         let hold = Hold::take(self.store, "shrink", &Needs::of_backup(now, rand::random(), chains)).await?;
         let replace = async {
-            self.manifest(history, name).await?;
+            self.manifest(catalog, name).await?;
             let (new_name, bytes) = rest.encode();
             self.store.write(&new_name.path(), bytes).await?;
             self.store.remove(MANIFESTS, vec![name.to_string()]).await
@@ -220,7 +220,7 @@ impl Pruner<'_> {
         &self,
         listed: BTreeSet<ChainName>,
         plan: &Plan,
-        known: History,
+        known: Catalog,
     ) -> Result<BTreeSet<ChainName>, BackupError> {
         let is_abandoned = |chain: &ChainName| match &self.wish {
             Wish::Old { keep_ms, scope } => {
@@ -237,7 +237,7 @@ impl Pruner<'_> {
             return Ok(chains);
         }
         let known: BTreeSet<_> = known.names.into_iter().collect();
-        let mut newer = History::list(self.store).await?;
+        let mut newer = Catalog::list(self.store).await?;
         newer.names.retain(|name| !known.contains(name));
         let mut unread = newer.names.len();
         let mut manifests = newer.manifests();

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::subsequence;
 
 use super::*;
-use crate::backup::history::Selection;
+use crate::backup::catalog::Selection;
 
 const KEYSPACES: [&str; 3] = ["a", "b", "c"];
 

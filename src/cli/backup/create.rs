@@ -10,7 +10,7 @@ use super::list;
 use super::round::{Kind, Made, Round, RoundError, Wanted};
 use super::store_args::StoreArgs;
 use super::times::parse_keep;
-use crate::backup::history::some_names;
+use crate::backup::catalog::some_names;
 use crate::backup::manifest::Manifest;
 use crate::backup::store::Store;
 use crate::cli::columns::table;

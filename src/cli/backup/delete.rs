@@ -12,7 +12,7 @@ use serde_json::json;
 use super::store_args::StoreArgs;
 use super::terminal::Terminal;
 use super::times::{now, parse_keep, parse_moment};
-use crate::backup::history::{History, backup_of};
+use crate::backup::catalog::{Catalog, backup_of};
 use crate::backup::hold::release_all;
 use crate::backup::manifest::{MANIFEST_BYTES, Manifest};
 use crate::backup::names::ManifestName;
@@ -96,13 +96,13 @@ fn pruner(store: &Store, wish: Wish, is_dry: bool) -> Pruner<'_> {
 
 impl PruneArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
-        let history = History::list(store).await?;
+        let catalog = Catalog::list(store).await?;
         let only = global.keyspace.as_deref();
         // The pruner reports a manifest that can't be read.
         let may_have =
             |manifest: Manifest| manifest.keyspaces.iter().any(|of| only.is_none_or(|name| name == of.name));
         let has_none =
-            history.manifests().all(|(_, manifest)| ready(manifest.is_ok_and(|it| !may_have(it)))).await;
+            catalog.manifests().all(|(_, manifest)| ready(manifest.is_ok_and(|it| !may_have(it)))).await;
         if has_none && !self.stopped {
             return Err(store.lacks(&backup_of(only)).into());
         }
@@ -112,16 +112,16 @@ impl PruneArgs {
         let scope = Scope { job: None, keyspaces: global.keyspace.clone().map(|name| [name].into()) };
         let wish = Wish::Old { keep_ms: millis(self.keep), scope };
         let pruner = Pruner { with_stopped: self.stopped, ..pruner(store, wish, self.dry_run) };
-        report(global, &pruner.run(history).await?, self.dry_run)
+        report(global, &pruner.run(catalog).await?, self.dry_run)
     }
 }
 
 impl DeleteArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
-        let history = History::list(store).await?;
+        let catalog = Catalog::list(store).await?;
         let mut names = BTreeSet::new();
         for named in &self.backups {
-            let found = history.names.iter().copied().filter(|name| match named {
+            let found = catalog.names.iter().copied().filter(|name| match named {
                 Named::Ended(ended) => name.ended == *ended,
                 Named::File(file) => name == file,
             });
@@ -138,7 +138,7 @@ impl DeleteArgs {
         }
         if let Some(only) = &global.keyspace {
             for name in &names {
-                let manifest = history.decode(*name, &store.read(&name.path(), MANIFEST_BYTES).await?)?;
+                let manifest = catalog.decode(*name, &store.read(&name.path(), MANIFEST_BYTES).await?)?;
                 if let Some(other) = manifest.keyspaces.iter().find(|saved| saved.name != *only) {
                     return Err(CliError::usage(format!(
                         "--keyspace: a backup is deleted as a whole, and that of {} has keyspace {:?}",
@@ -149,7 +149,7 @@ impl DeleteArgs {
             }
         }
         let wish = Wish::Named { names, even_newest: self.newest };
-        report(global, &pruner(store, wish, self.dry_run).run(history).await?, self.dry_run)
+        report(global, &pruner(store, wish, self.dry_run).run(catalog).await?, self.dry_run)
     }
 }
 

@@ -20,7 +20,7 @@ use super::cluster::{ASK_EVERY, Cluster};
 use super::restore::Restore;
 use super::store_args::StoreArgs;
 use super::times::parse_moment;
-use crate::backup::history::History;
+use crate::backup::catalog::Catalog;
 use crate::backup::store::Store;
 use crate::cli::client::Access;
 use crate::cli::global::Global;
@@ -55,7 +55,7 @@ pub struct DrillArgs {
 impl DrillArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
         let only = global.keyspace.as_deref();
-        let (_, selection) = History::list(store).await?.select(only, self.at).await?;
+        let (_, selection) = Catalog::list(store).await?.select(only, self.at).await?;
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
         let mut starts = 1;
         let (_node, cluster) = loop {

@@ -5,7 +5,7 @@ use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::store_args::StoreArgs;
-use crate::backup::history::{History, backup_of};
+use crate::backup::catalog::{Catalog, backup_of};
 use crate::backup::manifest::{Manifest, Saved};
 use crate::backup::names::ManifestName;
 use crate::backup::store::Store;
@@ -34,13 +34,13 @@ impl ListArgs {
     /// The good backups are listed even if a manifest is damaged, because the user must then choose one of them.
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
         let only = global.keyspace.as_deref();
-        let mut history = History::list(store).await?;
-        history.names.reverse();
-        let mut result = Err(history.store.lacks(&backup_of(only)).into());
+        let mut catalog = Catalog::list(store).await?;
+        catalog.names.reverse();
+        let mut result = Err(catalog.store.lacks(&backup_of(only)).into());
         let mut damage = None;
         let mut waiting = Vec::new();
         let mut progress = Progress::new("list", 0.0);
-        let mut manifests = history.manifests().enumerate();
+        let mut manifests = catalog.manifests().enumerate();
         while let Some((done, (name, manifest))) = manifests.next().await {
             let mut manifest = match manifest {
                 Ok(manifest) => manifest,
@@ -61,7 +61,7 @@ impl ListArgs {
                 output::print_json(&to_json(name, &manifest))?;
                 continue;
             }
-            progress.tell("manifests", Some(done as f64 / history.names.len() as f64));
+            progress.tell("manifests", Some(done as f64 / catalog.names.len() as f64));
             waiting.extend(rows(&manifest));
             if waiting.len() >= TABLE_ROWS {
                 progress.clear();

@@ -13,7 +13,7 @@ use super::store_args::StoreArgs;
 use super::terminal::Terminal;
 use super::times::{now, parse_moment, show_span};
 use super::users;
-use crate::backup::history::{History, suggest_earlier};
+use crate::backup::catalog::{Catalog, suggest_earlier};
 use crate::backup::hold::Hold;
 use crate::backup::manifest::Saved;
 use crate::backup::names::ManifestName;
@@ -177,7 +177,7 @@ impl Restore<'_> {
         let clock = Instant::now();
         let began = now();
         let existing = cluster.keyspaces().await?;
-        let (manifest, selection) = self.history(&existing).await?.select(self.only, self.at).await?;
+        let (manifest, selection) = self.catalog(&existing).await?.select(self.only, self.at).await?;
         let restoring = self.name(manifest);
         let owner = format!("{restoring} {}", cluster.id);
         let taken =
@@ -246,19 +246,19 @@ impl Restore<'_> {
     }
 
     /// Leaves out the backups that were made since this restore was stopped, because two backups must not be merged.
-    async fn history(&self, existing: &[KeyspaceInfo]) -> Result<History, CliError> {
-        let mut history = History::list(self.store).await?;
+    async fn catalog(&self, existing: &[KeyspaceInfo]) -> Result<Catalog, CliError> {
+        let mut catalog = Catalog::list(self.store).await?;
         let is_begun = |manifest: &ManifestName| {
             let name = self.name(*manifest);
             existing.iter().any(|info| info.restoring.starts_with(&name))
         };
         if self.at.is_none()
-            && let Some(newer) = history.names.iter().position(is_begun)
+            && let Some(newer) = catalog.names.iter().position(is_begun)
         {
-            note(format!("restore: going on with the backup of {}", history.names[newer].ended.utc()));
-            history.names.drain(..newer);
+            note(format!("restore: going on with the backup of {}", catalog.names[newer].ended.utc()));
+            catalog.names.drain(..newer);
         }
-        Ok(history)
+        Ok(catalog)
     }
 
     /// The name that a keyspace of the backup gets.

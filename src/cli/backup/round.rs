@@ -14,10 +14,10 @@ use super::times::now;
 use super::users;
 use super::whole::{CatchUp, SavedById, Split};
 use crate::backup::base::Base;
+use crate::backup::catalog::Catalog;
 use crate::backup::chain::Chain;
 use crate::backup::error::BackupError;
 use crate::backup::folder::check_size;
-use crate::backup::history::History;
 use crate::backup::manifest::{FORMAT, Job, JobName, MANIFEST_BYTES, Manifest, Saved};
 use crate::backup::names::{ChainName, ManifestName};
 use crate::backup::prune::{Pruned, Pruner};
@@ -205,7 +205,7 @@ impl Round<'_> {
         let is_known = |name: &ManifestName| {
             *name == made.name || made.earlier.binary_search_by(|earlier| name.cmp(earlier)).is_ok()
         };
-        if History::list(self.store).await?.names.iter().all(is_known) {
+        if Catalog::list(self.store).await?.names.iter().all(is_known) {
             return Ok(false);
         }
         Ok(self.base().await?.is_on_old_chain)
@@ -378,7 +378,7 @@ impl Round<'_> {
             with_stopped: false,
             is_dry: false,
         };
-        let pruned = pruner.run(History::list(self.store).await?).await?;
+        let pruned = pruner.run(Catalog::list(self.store).await?).await?;
         note_kept(&pruned);
         if pruned.deleted() > 0 {
             note(format!("backup: {} deleted", count(pruned.deleted(), "old backup is", "old backups are")));

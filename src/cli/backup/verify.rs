@@ -8,9 +8,9 @@ use serde_json::json;
 
 use super::store_args::StoreArgs;
 use super::terminal::Terminal;
+use crate::backup::catalog::{Catalog, backup_of};
 use crate::backup::chain::Chain;
 use crate::backup::error::BackupError;
-use crate::backup::history::{History, backup_of};
 use crate::backup::manifest::{Manifest, Saved};
 use crate::backup::names::{ChainName, SegmentName};
 use crate::backup::store::Store;
@@ -84,8 +84,8 @@ impl Findings {
 impl VerifyArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
         let only = global.keyspace.as_deref();
-        let history = History::list(store).await?;
-        for pair in history.names.windows(2).filter(|pair| pair[0].number - pair[1].number > 1) {
+        let catalog = Catalog::list(store).await?;
+        for pair in catalog.names.windows(2).filter(|pair| pair[0].number - pair[1].number > 1) {
             note(format!(
                 "verify: the manifests between {} and {} were deleted",
                 pair[1].ended.utc(),
@@ -97,7 +97,7 @@ impl VerifyArgs {
         let mut progress = Progress::new("verify", 0.0);
         // Chains are read only afterwards: requests for manifests that are in flight would time out meanwhile.
         let mut tips = BTreeMap::new();
-        let mut manifests = history.manifests();
+        let mut manifests = catalog.manifests();
         while !findings.is_away
             && findings.damage.len() < PROBLEMS_MAX
             && let Some((name, manifest)) = manifests.next().await
@@ -126,7 +126,7 @@ impl VerifyArgs {
                 }
                 // Another command may have deleted the backup meanwhile.
                 if let Err(error) = findings.check(store, &saved).await
-                    && !(error.is_damage() && history.is_gone(name).await)
+                    && !(error.is_damage() && catalog.is_gone(name).await)
                 {
                     findings.add(error);
                     break;

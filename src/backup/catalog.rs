@@ -14,7 +14,7 @@ use crate::types::time::WallMs;
 
 const NAMES_SHOWN: usize = 10;
 
-pub struct History {
+pub struct Catalog {
     pub store: Store,
     /// The newest comes first.
     pub names: Vec<ManifestName>,
@@ -23,20 +23,20 @@ pub struct History {
     later: Mutex<Option<BTreeSet<ManifestName>>>,
 }
 
-impl History {
-    pub async fn list(store: &Store) -> Result<History, BackupError> {
+impl Catalog {
+    pub async fn list(store: &Store) -> Result<Catalog, BackupError> {
         let files = store.list(MANIFESTS).await?.files;
         let mut names: Vec<_> = files.iter().filter_map(|(name, _)| ManifestName::parse(name)).collect();
         names.sort_by(|a, b| b.cmp(a));
         let are_small = files.iter().all(|(_, size)| *size <= (MANIFEST_BYTES / READS_IN_FLIGHT) as u64);
         let in_flight = if are_small { READS_IN_FLIGHT } else { 1 };
-        Ok(History { store: store.clone(), names, in_flight, later: Mutex::new(None) })
+        Ok(Catalog { store: store.clone(), names, in_flight, later: Mutex::new(None) })
     }
 
-    /// Returns a history with only those manifests for which `is_wanted` is true.
-    pub fn only(&self, is_wanted: impl Fn(&ManifestName) -> bool) -> History {
+    /// Returns a catalog with only those manifests for which `is_wanted` is true.
+    pub fn only(&self, is_wanted: impl Fn(&ManifestName) -> bool) -> Catalog {
         let names = self.names.iter().copied().filter(is_wanted).collect();
-        History { store: self.store.clone(), names, in_flight: self.in_flight, later: Mutex::new(None) }
+        Catalog { store: self.store.clone(), names, in_flight: self.in_flight, later: Mutex::new(None) }
     }
 
     /// Reads ahead only behind the newest manifest, which is usually the only one that is needed.
@@ -60,7 +60,7 @@ impl History {
     pub async fn is_gone(&self, name: ManifestName) -> bool {
         let is_missing = || self.later.lock().as_ref().is_some_and(|later| !later.contains(&name));
         if !is_missing()
-            && let Ok(later) = History::list(&self.store).await
+            && let Ok(later) = Catalog::list(&self.store).await
         {
             *self.later.lock() = Some(later.names.into_iter().collect());
         }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_dropped_keyspace_is_found_only_by_its_name() {
-        let history = [
+        let catalog = [
             Manifest::sample(4, "new", false, &["b"]),
             Manifest::sample(3, "old", false, &["a"]),
             Manifest::sample(2, "old", true, &["a", "b"]),
@@ -226,7 +226,7 @@ mod tests {
         ];
         let taken = |from: usize, only| {
             let mut selection = Selection::default();
-            history[from..].iter().for_each(|manifest| selection.offer(manifest.clone(), only));
+            catalog[from..].iter().for_each(|manifest| selection.offer(manifest.clone(), only));
             selection
                 .keyspaces
                 .iter()
