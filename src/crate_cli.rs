@@ -4,6 +4,6 @@
 
 use quoral_api::*;
 
-mod backup;
+pub mod backup;
 pub mod cli;
 pub mod mirror;

@@ -6,10 +6,11 @@ use futures_util::StreamExt as _;
 
 use super::catalog::{Catalog, Selection};
 use super::chain::chains;
+use super::changes::SavedChanges;
 use super::error::BackupError;
 use super::hold::{BACKUP_WITHIN, Hold, Needs};
 use super::manifest::{Job, JobName, Saved};
-use super::names::{ChainName, ManifestName, hash, label};
+use super::names::{ChainKind, ChainName, ManifestName, hash, label};
 use super::observer::Observer;
 use super::store::Store;
 use crate::proto::KeyspaceInfo;
@@ -31,6 +32,8 @@ pub struct Base {
     /// By keyspace: the last backup with its number, if a piece can follow it, and the chain of a backup that was stopped since.
     pub last: BTreeMap<String, (u32, Saved)>,
     pub stopped: BTreeMap<String, ChainName>,
+    /// By keyspace: the changes that this job has saved last. Those of other jobs don't count, because they may be deleted sooner.
+    pub changes: BTreeMap<String, SavedChanges>,
     /// Whether the newest backup of some keyspace extends an old chain, although a backup with a lower number has
     /// finished a newer one. This happens when incremental backups overtake a slow `--full` (rule 17 in `mod.rs`).
     pub is_on_old_chain: bool,
@@ -47,6 +50,7 @@ impl Base {
         let catalog = Catalog::list(store).await?;
         let mut last = Selection::default();
         let mut job = None;
+        let mut changes = BTreeMap::new();
         let mut searched_to = 0;
         let mut files = catalog.files().enumerate();
         while let Some((read, (name, file))) = files.next().await {
@@ -55,7 +59,15 @@ impl Base {
                 Err(error) if hash(&file) != name.hash => observer.note(&format!("backup: {error}")),
                 manifest => {
                     let manifest = manifest?;
-                    job = job.or(manifest.job.clone().filter(|job| job.name == *own));
+                    let own_job = manifest.job.clone().filter(|job| job.name == *own);
+                    if own_job.is_some() && last.cluster.as_ref().is_none_or(|id| *id == manifest.cluster) {
+                        for saved in &manifest.keyspaces {
+                            if let Some(found) = &saved.changes {
+                                changes.entry(saved.name.clone()).or_insert_with(|| found.clone());
+                            }
+                        }
+                    }
+                    job = job.or(own_job);
                     last.offer(manifest, None);
                 }
             }
@@ -68,7 +80,8 @@ impl Base {
             }
         }
         drop(files);
-        let chains = chains(store).await?;
+        let mut chains = chains(store).await?;
+        chains.retain(|chain| chain.kind == ChainKind::Records);
         let by_label: BTreeMap<String, &String> =
             wanted.iter().map(|info| (label(&info.name), &info.name)).collect();
         let mut stopped = BTreeMap::new();
@@ -90,6 +103,7 @@ impl Base {
             job,
             last: last.keyspaces,
             stopped,
+            changes,
             is_on_old_chain,
         })
     }

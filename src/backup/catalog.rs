@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::error::BackupError;
 use super::manifest::{MANIFEST_BYTES, Manifest, Saved, SavedUser};
 use super::names::{MANIFESTS, ManifestName};
+use super::observer::Observer;
 use super::store::{READS_IN_FLIGHT, Store};
 use crate::types::time::WallMs;
 
@@ -80,31 +81,66 @@ impl Catalog {
         mut self,
         only: Option<&str>,
         at: Option<WallMs>,
+        observer: &dyn Observer,
     ) -> Result<(ManifestName, Selection), BackupError> {
         let oldest = self
             .names
             .last()
             .ok_or_else(|| self.store.lacks("backup: its folder `manifests` is empty or missing"))?
             .ended;
+        let mut later = self.only(|name| at.is_some_and(|at| name.ended > at));
+        later.names.reverse();
         self.names.retain(|name| at.is_none_or(|at| name.ended <= at));
         // A slow backup can end after one with a greater number. The time that `list` shows must still choose it.
         let exact = self.names.iter().position(|name| Some(name.ended) == at);
         self.names.drain(..exact.unwrap_or(0));
         let mut selection = Selection::default();
-        let mut newest = None;
         let mut files = self.listed_files();
         while !selection.is_done
             && let Some((name, file)) = files.next().await
         {
             selection.offer(file.and_then(|file| self.decode(name, &file)).map_err(suggest_earlier)?, only);
-            newest = newest.or((!selection.keyspaces.is_empty()).then_some(name));
+            selection.first = selection.first.or((!selection.keyspaces.is_empty()).then_some(name));
         }
+        // The time of a backup means that backup alone. So it can be restored even if the next one is damaged.
+        if let Some(at) = at
+            && exact.is_none()
+        {
+            later.cover(&mut selection, only, at, observer).await?;
+        }
+        let newest = selection.manifests().max();
         newest.map(|newest| (newest, selection)).ok_or_else(|| {
             let by = at.map(|at| {
                 format!(" that had ended by {}; its oldest backup ended at {}", at.utc(), oldest.utc())
             });
             self.store.lacks(&(backup_of(only) + &by.unwrap_or_default()))
         })
+    }
+
+    /// Looks for the changes of the time `at` in these later backups, the oldest first (rule 21). A damaged manifest is no error
+    /// here, because `--at` is the way around it.
+    async fn cover(
+        &self,
+        selection: &mut Selection,
+        only: Option<&str>,
+        at: WallMs,
+        observer: &dyn Observer,
+    ) -> Result<(), BackupError> {
+        // The first may have begun before `at`, and so have missed a new keyspace or a new history.
+        let mut conclusive = 0;
+        let mut manifests = self.manifests();
+        while conclusive < 2
+            && let Some((name, manifest)) = manifests.next().await
+        {
+            match manifest {
+                Ok(manifest) => conclusive += u32::from(selection.offer_later(name, manifest, only, at)),
+                Err(error) if error.is_damage() => {
+                    observer.note(&format!("restore: a later backup is not used: {error}"))
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 }
 
@@ -126,7 +162,7 @@ pub fn backup_of(only: Option<&str>) -> String {
     only.map_or("backup".into(), |name| format!("backup of keyspace {name:?}"))
 }
 
-/// The newest backup of each keyspace.
+/// The newest backup of each keyspace, or a later one that has its changes of the chosen time.
 ///
 /// The search for all keyspaces ends at a complete backup, so dropped ones stay dropped. That for one name goes on until it is found.
 #[derive(Debug, Default, PartialEq)]
@@ -140,13 +176,30 @@ pub struct Selection {
     pub is_done: bool,
     /// Whether it surely has all keyspaces that were asked for.
     pub is_complete: bool,
-    /// The number of backups from which its `cas` keyspaces come.
-    cas_backups: usize,
+    /// The keyspaces that get their state of the chosen time itself, each with its backup.
+    pub exact: BTreeMap<String, ManifestName>,
+    /// The newest backup that had ended by the chosen time.
+    first: Option<ManifestName>,
+    /// Without such a backup: what later ones have, but can't set back to that time.
+    too_new: Vec<String>,
+    /// Counts the backups that it has taken something from. Their own numbers need not differ.
+    taken: u32,
+    /// The count at which each `cas` keyspace was taken.
+    cas_backups: BTreeMap<String, u32>,
 }
 
 impl Selection {
+    /// The manifests at which the restore begins.
+    pub fn manifests(&self) -> impl Iterator<Item = ManifestName> {
+        self.first.into_iter().chain(self.exact.values().copied())
+    }
+
     /// Says which keyspaces a restore does not get.
     pub fn lack(&self) -> Option<String> {
+        if !self.too_new.is_empty() {
+            let names = some_names(&self.too_new);
+            return Some(format!("no backup had ended by that time, or has the changes of {names} then"));
+        }
         if self.left_out.is_empty() {
             let text = "the backup has only single keyspaces, and its cluster may have had more";
             return (!self.is_complete).then(|| text.into());
@@ -160,12 +213,15 @@ impl Selection {
     /// Says why a restore may get a part of a transaction.
     pub fn split(&self) -> Option<String> {
         let saved = self.keyspaces.values().map(|(_, saved)| saved);
-        let doubted: Vec<String> =
-            saved.filter(|saved| saved.is_whole() != Some(true)).map(|saved| saved.name.clone()).collect();
+        // The changes make a keyspace whole, whatever its records are.
+        let is_doubted =
+            |saved: &&Saved| saved.is_whole() != Some(true) && !self.exact.contains_key(&saved.name);
+        let doubted: Vec<String> = saved.filter(is_doubted).map(|saved| saved.name.clone()).collect();
         if !doubted.is_empty() {
             return Some(format!("the backup of {} is not known to be whole", some_names(&doubted)));
         }
-        (self.cas_backups > 1).then(|| "the `cas` keyspaces come from different backups".into())
+        let backups: BTreeSet<_> = self.cas_backups.values().collect();
+        (backups.len() > 1).then(|| "the `cas` keyspaces come from different backups".into())
     }
 
     /// Takes the manifests from the newest to the oldest.
@@ -175,11 +231,8 @@ impl Selection {
         if self.is_done || manifest.keyspaces.is_empty() {
             return;
         }
-        let adds_cas = |saved: &Saved| saved.has_transactions() && !self.keyspaces.contains_key(&saved.name);
-        self.cas_backups += usize::from(manifest.keyspaces.iter().any(adds_cas));
-        for saved in manifest.keyspaces {
-            self.keyspaces.entry(saved.name.clone()).or_insert((manifest.number, saved));
-        }
+        manifest.keyspaces.retain(|saved| !self.keyspaces.contains_key(&saved.name));
+        self.take(manifest.number, manifest.keyspaces);
         if self.cluster.is_none() && only.is_none() {
             self.left_out = manifest.left_out;
         }
@@ -188,6 +241,51 @@ impl Selection {
         self.users = self.users.take().or(manifest.users);
         self.is_complete = manifest.complete || only.is_some();
         self.is_done = self.is_complete;
+    }
+
+    /// Takes the manifests that have ended after `at`, from the oldest to the newest, after those of [`Selection::offer`]. Returns
+    /// whether this one has looked at the changes of all wanted keyspaces up to `at`.
+    pub fn offer_later(
+        &mut self,
+        name: ManifestName,
+        mut manifest: Manifest,
+        only: Option<&str>,
+        at: WallMs,
+    ) -> bool {
+        if self.cluster.as_ref().is_some_and(|cluster| *cluster != manifest.cluster) {
+            return true;
+        }
+        manifest.keyspaces.retain(|saved| only.is_none_or(|name| name == saved.name));
+        let has_all = manifest.complete || (only.is_some() && !manifest.keyspaces.is_empty());
+        let lags = |saved: &Saved| saved.changes.as_ref().is_some_and(|changes| changes.until.ms < at);
+        let is_conclusive = has_all && !manifest.keyspaces.iter().any(lags);
+        let covers = |saved: &Saved| saved.changes.as_ref().is_some_and(|changes| changes.covers(at));
+        let (covering, others): (Vec<_>, Vec<_>) = manifest.keyspaces.into_iter().partition(covers);
+        if covering.iter().all(|saved| self.exact.contains_key(&saved.name)) {
+            return is_conclusive;
+        }
+        if self.cluster.is_none() {
+            self.too_new = others.into_iter().map(|saved| saved.name).collect();
+            self.cluster = Some(manifest.cluster);
+            self.users = manifest.users;
+            self.is_complete = has_all;
+        }
+        // It replaces the others even where they cover the time too, because only the keyspaces of one backup are whole together.
+        self.exact.extend(covering.iter().map(|saved| (saved.name.clone(), name)));
+        self.take(manifest.number, covering);
+        self.left_out.retain(|name| !self.exact.contains_key(name));
+        self.too_new.retain(|name| !self.exact.contains_key(name));
+        is_conclusive
+    }
+
+    fn take(&mut self, number: u32, keyspaces: Vec<Saved>) {
+        self.taken += 1;
+        for saved in keyspaces {
+            if saved.has_transactions() {
+                self.cas_backups.insert(saved.name.clone(), self.taken);
+            }
+            self.keyspaces.insert(saved.name.clone(), (number, saved));
+        }
     }
 }
 

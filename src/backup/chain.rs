@@ -7,10 +7,10 @@ use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
 use super::error::BackupError;
-use super::manifest::{Saved, Tip};
+use super::manifest::Tip;
 use super::names::{CHAINS, ChainName, SegmentName};
 use super::observer::Observer;
-use super::segment::{SEGMENT_BYTES, Segment};
+use super::segment::{Event, SEGMENT_BYTES, Segment};
 use super::store::{READS_IN_FLIGHT, Store};
 use crate::types::policy::Conflicts;
 use crate::version::restored::restored;
@@ -36,9 +36,17 @@ pub struct Checked {
     pub name: SegmentName,
     pub scanned: u64,
     pub changed: u64,
+    /// The number of changes of a history. The old images of their keys count as `changed`.
+    pub new_images: u64,
     /// Whether a record is a Redis collection. The file's format number does not show that, because an older release may have
     /// written the file.
     pub has_collection: bool,
+}
+
+impl Checked {
+    pub fn events(&self) -> u64 {
+        self.scanned + self.changed + self.new_images
+    }
 }
 
 impl Chain {
@@ -106,19 +114,41 @@ impl Chain {
         Segment::decode(name, &file?).map_err(|why| self.error(name, why))
     }
 
-    /// Reads each file and each record that a restore of `saved` needs. Returns the files, the newest first.
-    pub async fn check(&self, saved: &Saved, observer: &dyn Observer) -> Result<Vec<Checked>, BackupError> {
-        self.check_behind(saved, 0, observer).await.map_err(|(_, error)| error)
+    /// Shows `visit` each event of these files.
+    pub async fn visit(
+        &self,
+        names: impl Iterator<Item = SegmentName>,
+        mut visit: impl FnMut(&Event<'_>),
+    ) -> Result<(), BackupError> {
+        let mut files = self.read(names);
+        while let Some((name, file)) = files.recv().await {
+            let segment = self.decode(name, file)?;
+            for event in segment.events().map_err(|why| self.error(name, why))? {
+                visit(&event);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads each file and each record up to `tip`. Returns the files, the newest first.
+    pub async fn check(
+        &self,
+        tip: &Tip,
+        conflicts: Conflicts,
+        observer: &dyn Observer,
+    ) -> Result<Vec<Checked>, BackupError> {
+        self.check_behind(tip, conflicts, 0, observer).await.map_err(|(_, error)| error)
     }
 
     /// Leaves out the files up to the number `known`. An error has the number of its file.
     pub async fn check_behind(
         &self,
-        saved: &Saved,
+        tip: &Tip,
+        conflicts: Conflicts,
         known: u32,
         observer: &dyn Observer,
     ) -> Result<Vec<Checked>, (u32, BackupError)> {
-        let Some(last) = saved.tip.segment else { return Ok(Vec::new()) };
+        let Some(last) = tip.segment else { return Ok(Vec::new()) };
         let mut progress = observer.begin("verify");
         let mut checked = Vec::new();
         let mut wanted = last;
@@ -131,15 +161,16 @@ impl Chain {
             }
             let segment = self.decode(name, file).map_err(|error| (name.number, error))?;
             checked.push(
-                check_events(name, &segment, saved.settings.conflicts)
+                check_events(name, &segment, conflicts)
                     .map_err(|why| (name.number, self.error(name, why)))?,
             );
             let Some(previous) = segment.previous.filter(|previous| previous.number > known) else {
                 return Ok(checked);
             };
             wanted = previous;
-            let share = 1.0 - segment.tip.stored_bytes as f64 / saved.tip.stored_bytes as f64;
-            progress.advance(&format!("{}, {} of {} files", saved.name, checked.len(), last.number), share);
+            let share = 1.0 - segment.tip.stored_bytes as f64 / tip.stored_bytes as f64;
+            progress
+                .advance(&format!("{}, {} of {} files", self.name.label, checked.len(), last.number), share);
         }
         Err((wanted.number, self.error(wanted, "is missing".into())))
     }
@@ -154,5 +185,7 @@ fn check_events(name: SegmentName, segment: &Segment, conflicts: Conflicts) -> R
         has_collection |= record.is_collection();
     }
     let scanned = events.iter().filter(|event| event.is_scanned).count() as u64;
-    Ok(Checked { name, scanned, changed: events.len() as u64 - scanned, has_collection })
+    let new_images = events.iter().filter(|event| event.changed_at.is_some()).count() as u64;
+    let changed = events.len() as u64 - scanned - new_images;
+    Ok(Checked { name, scanned, changed, new_images, has_collection })
 }

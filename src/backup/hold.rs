@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, Selection};
 use super::error::BackupError;
-use super::manifest::{FORMAT, MANIFEST_BYTES, from_json};
-use super::names::{CHAINS, ChainName, HOLD, ManifestName, hash};
+use super::manifest::{FORMAT, MANIFEST_BYTES, Saved, from_json};
+use super::names::{CHAINS, ChainKind, ChainName, HOLD, ManifestName, hash};
 use super::observer::Observer;
 use super::store::{READS_IN_FLIGHT, Store};
 use crate::types::time::{WallMs, millis};
@@ -33,21 +33,47 @@ pub struct Needs {
     pub nonce: Option<u32>,
     /// The hash of the newest manifest of a restore.
     pub restore: Option<u128>,
+    /// The chains of changes are not in `chains`, because older releases could then not read the hold.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    changes: BTreeSet<ChainName>,
+    /// A restore to a moment between backups also begins at these older manifests.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    older: BTreeSet<u128>,
 }
 
 impl Needs {
     pub fn of_backup(now: WallMs, nonce: u32, chains: BTreeSet<ChainName>) -> Needs {
+        Needs { nonce: Some(nonce), ..Needs::of_chains(now, BACKUP_WITHIN, chains) }
+    }
+
+    /// `manifest` is the newest one of the selection.
+    pub fn of_restore(now: WallMs, manifest: ManifestName, selection: &Selection) -> Needs {
+        let saved = selection.keyspaces.values().map(|(_, saved)| saved);
+        let chains = saved.flat_map(Saved::chains).map(|(chain, _)| chain.clone()).collect();
+        let older = selection.manifests().filter(|name| *name != manifest).map(|name| name.hash).collect();
+        Needs { restore: Some(manifest.hash), older, ..Needs::of_chains(now, RESTORE_WITHIN, chains) }
+    }
+
+    fn of_chains(now: WallMs, within: Duration, all: BTreeSet<ChainName>) -> Needs {
+        let (changes, chains) = all.into_iter().partition(|chain| chain.kind == ChainKind::Changes);
         Needs {
             format: FORMAT,
-            until_ms: WallMs(now.0.saturating_add(millis(BACKUP_WITHIN))),
+            until_ms: WallMs(now.0.saturating_add(millis(within))),
             chains,
-            nonce: Some(nonce),
+            nonce: None,
             restore: None,
+            changes,
+            older: BTreeSet::new(),
         }
     }
 
+    /// The hashes of the manifests at which its restore begins.
+    pub fn manifests(self) -> impl Iterator<Item = u128> {
+        self.restore.into_iter().chain(self.older)
+    }
+
     pub fn has(&self, chain: &ChainName) -> bool {
-        self.chains.contains(chain) || self.nonce == Some(chain.nonce)
+        self.chains.contains(chain) || self.changes.contains(chain) || self.nonce == Some(chain.nonce)
     }
 }
 
@@ -109,13 +135,7 @@ impl Hold {
         selection: &Selection,
         observer: &dyn Observer,
     ) -> Result<Option<Hold>, BackupError> {
-        let needs = Needs {
-            format: FORMAT,
-            until_ms: WallMs(now.0.saturating_add(millis(RESTORE_WITHIN))),
-            chains: selection.keyspaces.values().map(|(_, saved)| saved.chain.clone()).collect(),
-            nonce: None,
-            restore: Some(manifest.hash),
-        };
+        let needs = Needs::of_restore(now, manifest, selection);
         let id = hash(owner.as_bytes()) as u64;
         let hold = match Hold::write(store, format!("{HOLD}{id:016x}"), &needs).await {
             Ok(hold) => hold,
@@ -126,9 +146,10 @@ impl Hold {
                 return Ok(None);
             }
         };
-        if !Catalog::list(store).await?.names.contains(&manifest) {
+        let present = Catalog::list(store).await?.names;
+        if let Some(gone) = selection.manifests().find(|name| !present.contains(name)) {
             hold.release().await;
-            return Err(store.error(&manifest.path(), "was deleted a moment ago"));
+            return Err(store.error(&gone.path(), "was deleted a moment ago"));
         }
         Ok(Some(hold))
     }

@@ -27,7 +27,7 @@ pub struct LastEvents {
 }
 
 impl LastEvents {
-    /// `changed` is the number of the feed's events in the chain.
+    /// `changed` is the number of the feed's events in the chain, plus that of other keys which a pass must remember.
     pub fn new(changed: u64, keys_in_a_pass: u64) -> LastEvents {
         let passes = changed.div_ceil(keys_in_a_pass).max(1);
         // A table that grows would need its old and its new memory at once.
@@ -47,7 +47,8 @@ impl LastEvents {
         self.is_taken.clear();
     }
 
-    fn in_this_pass(&self, event: &Event<'_>) -> Option<KeyHash> {
+    /// The hash of the event's key, if this pass is for that key.
+    pub fn in_this_pass(&self, event: &Event<'_>) -> Option<KeyHash> {
         Some(key_hash(event.key, event.sort))
             .filter(|hash| u128::from_le_bytes(*hash) as u64 % self.passes == self.pass)
     }
@@ -105,7 +106,7 @@ mod tests {
             let mut events = Vec::new();
             for (record, scans) in &steps {
                 let (key, sort) = b"abcdefgh".split_at(usize::from(record[0] % 8) + 1);
-                events.push(Event { is_scanned: *scans && scanned.insert(key), key, sort, record });
+                events.push(Event { is_scanned: *scans && scanned.insert(key), changed_at: None, key, sort, record });
             }
             let expected: BTreeMap<_, _> = events.iter().map(|event| (event.key, *event)).collect();
             let mut picked = picked(&events, room);
@@ -163,6 +164,7 @@ mod tests {
             for scan in 0..=read.len() {
                 let events = read.iter().enumerate().map(|(at, record)| Event {
                     is_scanned: at == scan,
+                    changed_at: None,
                     key: b"k",
                     sort: b"",
                     record,

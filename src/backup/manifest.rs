@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::changes::SavedChanges;
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
 use crate::dynamodb::table::Table;
 use crate::types::index::Index;
@@ -20,6 +21,8 @@ pub const COLLECTIONS_FORMAT: u32 = 2;
 pub const TABLES_FORMAT: u32 = 3;
 /// The version of a manifest that has a table with an extended schema. An older release would take it for damaged.
 const EXTENDED_TABLES_FORMAT: u32 = 4;
+/// The version of a segment that has changes of a history. Older releases never open one.
+pub const CHANGES_FORMAT: u32 = 4;
 /// Users and rights are much longer in JSON than in the cluster map.
 pub const MANIFEST_BYTES: usize = 32 * ACCESS_BYTES;
 /// Changes of this size never end a chain. Otherwise each backup of a small keyspace would begin a new one.
@@ -83,6 +86,9 @@ pub struct Saved {
     /// don't write this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<bool>,
+    /// Set if the keyspace has a history. Older releases ignore this, and restore the backup as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<SavedChanges>,
 }
 
 /// These fields of `KeyspaceInfo`, and the indexes.
@@ -216,6 +222,12 @@ impl Manifest {
 }
 
 impl Saved {
+    /// The chain of its records, and that of its changes. Each comes with its end.
+    pub fn chains(&self) -> impl Iterator<Item = (&ChainName, &Tip)> {
+        let changes = self.changes.iter().map(|changes| (&changes.chain, &changes.tip));
+        [(&self.chain, &self.tip)].into_iter().chain(changes)
+    }
+
     /// Whether transactions can change this keyspace.
     pub fn has_transactions(&self) -> bool {
         match self.settings.conflicts {
@@ -244,7 +256,8 @@ impl Saved {
         let Settings { n, r, w, ref audit, .. } = self.settings;
         let has_quorums = n <= N_MAX.into() && (1..=n).contains(&r) && (1..=n).contains(&w);
         check_long_name("name", &self.name).is_ok()
-            && label(&self.name) == self.chain.label
+            && self.chains().all(|(chain, _)| chain.label == label(&self.name))
+            && self.changes.iter().all(|changes| self.has_transactions() && changes.after <= changes.until)
             && self.settings.table.iter().all(|table| table.validate().is_ok())
             && has_quorums
             && ["off", "writes", "all"].contains(&audit.as_str())
@@ -281,12 +294,19 @@ impl Manifest {
                 table: None,
             },
             mark_ms: ended_ms,
-            chain: ChainName { backup: number, began: ended_ms, nonce: 0, label: label(name) },
+            chain: ChainName {
+                backup: number,
+                began: ended_ms,
+                nonce: 0,
+                label: label(name),
+                kind: super::names::ChainKind::Records,
+            },
             tip: Tip::default(),
             incremental: false,
             records: 0,
             bytes: 0,
             whole: None,
+            changes: None,
         };
         Manifest {
             format: FORMAT,

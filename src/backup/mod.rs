@@ -8,6 +8,9 @@
 //!
 //! Last come the keys that transactions have changed during the backup, as events like those of the feed (`src/quorum/whole/mod.rs`).
 //!
+//! For a keyspace with a history (`src/history/mod.rs`), each backup also saves the *changes* since the last one, in a chain of their
+//! own. With them a restore sets the backup's records back to any moment in between (`changes.rs`, `cut.rs`).
+//!
 //! # Rules
 //!
 //! They continue those of the feed.
@@ -29,6 +32,15 @@
 //!     the old chain, which may have a damaged file. A restore would take one of those. Therefore each command lists
 //!     the manifests again after it has written its own, and makes one more backup if the newest is on an old chain.
 //!     Because each writes before it lists, at least one of two commands that end together sees the other's manifest.
+//! 18. A backup's changes begin no later than the first one above the stamp at which the last backup's have ended, and no later than
+//!     the ends that the shards had before the keyspace was read. So they have all that a restore must undo, and all that the records
+//!     lack. No backup needs the changes of another one, so they are deleted with their manifest.
+//! 19. The backup chooses one stamp for all its keyspaces. It drains and reads all their shards until a whole pass brings nothing up
+//!     to that stamp. Otherwise a transaction could commit between the drains of two shards.
+//! 20. A key without saved changes gets its record. Any other one gets its image with the greatest stamp up to the cut, or stays
+//!     absent. Its record is not needed, because it was read after the first of these images.
+//! 21. A restore to a time takes each keyspace from the first backup whose changes cover that time. All others come from the last
+//!     backup before it.
 //!
 //! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
 //!
@@ -52,6 +64,8 @@
 //!   restore takes the one before. So a restore always prints its marks.
 //! - `chains/NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` is a file of a chain, usually of up to 5 MiB. Its first line has `format`, the
 //!   file before it and the cursor behind it. `segment.rs` describes the events that follow. An empty record is a delete.
+//! - `chains/changes-NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` has changes, and says format 4. Older releases ignore these folders
+//!   and their field in the manifest. If they delete the manifest, the next deletion by this release removes the folder.
 //! - `chains/hold-RANDOM` is a hold (`hold.rs`). Older releases ignore it.
 //!
 //! `HASH` is the first 128 bits of the file's BLAKE3, and times are milliseconds since 1970.
@@ -59,6 +73,8 @@
 pub mod base;
 pub mod catalog;
 pub mod chain;
+pub mod changes;
+pub mod cut;
 pub mod error;
 pub mod folder;
 pub mod hold;

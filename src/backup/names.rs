@@ -14,6 +14,8 @@ pub const MANIFESTS: &str = "manifests";
 pub const CHAINS: &str = "chains";
 /// The names of holds begin with this. They lie in the folder of the chains.
 pub const HOLD: &str = "hold-";
+/// The names of the chains of [`ChainKind::Changes`] begin with this. Older releases can't parse them, and so leave them alone.
+const CHANGES: &str = "changes-";
 
 /// The first 128 bits of BLAKE3.
 pub fn hash(bytes: &[u8]) -> u128 {
@@ -57,6 +59,15 @@ pub struct ChainName {
     pub nonce: u32,
     /// The [`label`] of the keyspace.
     pub label: String,
+    pub kind: ChainKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChainKind {
+    /// The scan and the feed of a keyspace.
+    Records,
+    /// What one backup has saved of a keyspace's history (`changes.rs`).
+    Changes,
 }
 
 /// A file in the folder of a chain.
@@ -88,12 +99,16 @@ impl ManifestName {
 
 impl ChainName {
     pub fn parse(text: &str) -> Option<ChainName> {
-        let mut parts = text.splitn(4, '-');
+        let (kind, rest) = match text.strip_prefix(CHANGES) {
+            Some(rest) => (ChainKind::Changes, rest),
+            None => (ChainKind::Records, text),
+        };
+        let mut parts = rest.splitn(4, '-');
         let backup = parts.next()?.parse().ok()?;
         let began = WallMs(parts.next()?.parse().ok()?);
         let nonce = u32::from_str_radix(parts.next()?, 16).ok()?;
         let label = parts.next().filter(|name| check_long_name("keyspace", name).is_ok())?.to_owned();
-        spelled(ChainName { backup, began, nonce, label }, text)
+        spelled(ChainName { backup, began, nonce, label, kind }, text)
     }
 
     pub fn path(&self) -> String {
@@ -123,7 +138,11 @@ impl fmt::Display for ManifestName {
 
 impl fmt::Display for ChainName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:08}-{}-{:08x}-{}", self.backup, self.began.0, self.nonce, self.label)
+        let kind = match self.kind {
+            ChainKind::Records => "",
+            ChainKind::Changes => CHANGES,
+        };
+        write!(f, "{kind}{:08}-{}-{:08x}-{}", self.backup, self.began.0, self.nonce, self.label)
     }
 }
 

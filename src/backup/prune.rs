@@ -11,7 +11,7 @@ use super::chain::{Chain, chains};
 use super::error::{BackupError, BackupErrorKind};
 use super::folder::DRAFT;
 use super::hold::{BACKUP_WITHIN, Hold, Needs, holds};
-use super::manifest::{MANIFEST_BYTES, Manifest};
+use super::manifest::{MANIFEST_BYTES, Manifest, Saved};
 use super::names::{ChainName, MANIFESTS, ManifestName, SegmentName, hash};
 use super::observer::Observer;
 use super::retention::{self, Backup, Part, Verdict, Wish};
@@ -148,7 +148,7 @@ impl Pruner<'_> {
             (self.own_time)().min(self.cluster_time.unwrap_or(WallMs(newest.saturating_add(BELIEVED_MS))));
         let mut checked = BTreeMap::new();
         loop {
-            let held = self.needs(now).await?.into_iter().filter_map(|needs| needs.restore);
+            let held = self.needs(now).await?.into_iter().flat_map(Needs::manifests);
             let restores = held.chain(self.restores.iter().copied()).collect();
             let verdicts = retention::decide(&backups, &self.wish, &restores, now);
             let mut unchecked = retention::relied_on(&backups, &verdicts);
@@ -188,7 +188,7 @@ impl Pruner<'_> {
         let manifest = self.manifest(catalog, name).await.map_err(|error| (part.files, error))?;
         let chain = Chain::list(self.store, &part.chain).await.map_err(|error| (0, error))?;
         for saved in manifest.keyspaces.iter().filter(|saved| saved.chain == *part.chain) {
-            chain.check_behind(saved, shared, self.observer).await?;
+            chain.check_behind(&saved.tip, saved.settings.conflicts, shared, self.observer).await?;
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl Pruner<'_> {
         now: WallMs,
     ) -> Result<(), BackupError> {
         let rest = self.manifest(catalog, name).await?.with_only(kept);
-        let chains = rest.keyspaces.iter().map(|saved| saved.chain.clone()).collect();
+        let chains = rest.keyspaces.iter().flat_map(Saved::chains).map(|(chain, _)| chain.clone()).collect();
         let hold = Hold::take(self.store, "shrink", &Needs::of_backup(now, rand::random(), chains)).await?;
         let replace = async {
             self.manifest(catalog, name).await?;
@@ -242,8 +242,9 @@ impl Pruner<'_> {
         let mut unread = newer.names.len();
         let mut manifests = newer.manifests();
         while let Some((_, manifest)) = manifests.next().await {
-            for saved in manifest?.keyspaces {
-                chains.remove(&saved.chain);
+            let manifest = manifest?;
+            for (chain, _) in manifest.keyspaces.iter().flat_map(Saved::chains) {
+                chains.remove(chain);
             }
             unread -= 1;
         }

@@ -2,7 +2,8 @@
 //!
 //! Invariants, for each cluster of a place by itself:
 //! 1. A backup of a keyspace goes only if a newer good one stays. So two commands never each rely on what the other deletes.
-//! 2. A restore to any time since the cutoff gives what it gave before. So the last backup before the cutoff stays.
+//! 2. A restore to any time since the cutoff gives what it gave before. So the last backup before the cutoff stays. The changes of
+//!    such a time are in a backup that has ended after it, which stays too.
 //! 3. A stopped restore finds the backups with which it began.
 //! 4. A chain goes only if no backup and no hold names it, and no backup would go on with it.
 //!
@@ -33,6 +34,8 @@ pub struct Backup {
 #[derive(Debug, Clone)]
 pub struct Part {
     pub chain: Arc<ChainName>,
+    /// The chain of its changes, which no other backup shares.
+    changes: Option<Box<ChainName>>,
     /// The name of the keyspace, if the label of the chain has only its beginning.
     long_name: Option<Box<str>>,
     /// The number of its last file.
@@ -76,6 +79,10 @@ enum Content<'a> {
 }
 
 impl Part {
+    fn chains(&self) -> impl Iterator<Item = &ChainName> {
+        [&*self.chain].into_iter().chain(self.changes.as_deref())
+    }
+
     pub fn keyspace(&self) -> &str {
         self.long_name.as_deref().unwrap_or(&self.chain.label)
     }
@@ -92,7 +99,8 @@ impl Backup {
             chains.insert(chain.clone());
             let files = saved.tip.segment.map_or(0, |last| last.number);
             let long_name = if saved.name == chain.label { None } else { Some(saved.name.into()) };
-            parts.push(Part { chain, long_name, files, is_damaged: false });
+            let changes = saved.changes.map(|changes| Box::new(changes.chain));
+            parts.push(Part { chain, changes, long_name, files, is_damaged: false });
         }
         Backup { name, mark, cluster, complete, has_users: users.is_some(), job, parts }
     }
@@ -241,10 +249,12 @@ pub fn unneeded(
     for (backup, verdict) in backups.iter().zip(verdicts) {
         for part in &backup.parts {
             saved_by.entry(&part.chain.label).or_insert(backup.name.number);
-            if verdict.takes(part) {
-                ended.insert(&*part.chain);
-            } else {
-                chains.remove(&*part.chain);
+            for chain in part.chains() {
+                if verdict.takes(part) {
+                    ended.insert(chain);
+                } else {
+                    chains.remove(chain);
+                }
             }
         }
     }

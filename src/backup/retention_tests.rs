@@ -6,6 +6,7 @@ use proptest::sample::subsequence;
 
 use super::*;
 use crate::backup::catalog::Selection;
+use crate::backup::names::ChainKind;
 
 const KEYSPACES: [&str; 3] = ["a", "b", "c"];
 
@@ -137,7 +138,7 @@ proptest! {
     ) {
         let seen = backups(&all);
         let verdicts = decide(&seen, &wish(code, &seen), &BTreeSet::new(), WallMs(20));
-        let chain = |backup, at: usize, nonce| ChainName { backup, began: WallMs(0), nonce, label: KEYSPACES[at].into() };
+        let chain = |backup, at: usize, nonce| ChainName { backup, began: WallMs(0), nonce, label: KEYSPACES[at].into(), kind: ChainKind::Records };
         let held: BTreeSet<_> = held.into_iter().map(|(backup, at)| chain(backup, at, 0)).collect();
         let [running, stopped] = [chain(1, 0, 7), chain(all[0].number + 1, 0, 8)];
         let chains = chains_of(&all).into_iter().chain([running, stopped]).collect();

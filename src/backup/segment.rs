@@ -1,14 +1,14 @@
 //! A *segment* is one file of a chain: a Zstandard frame with a line of JSON, and then events.
 //!
 //! An event is one byte (1 for the scan, 0 for the feed), and then the key, the sort key and the record. Each of the three has
-//! its length before it, as a varint.
+//! its length before it, as a varint. The new image of a change (`changes.rs`) has the byte 2, and then its time as a varint.
 
 use std::io::{self, Write as _};
 
 use prost::encoding::{decode_varint, encode_varint};
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{COLLECTIONS_FORMAT, FORMAT, Tip, from_json};
+use super::manifest::{CHANGES_FORMAT, COLLECTIONS_FORMAT, FORMAT, Tip, from_json};
 use super::names::{SegmentName, check_hash, hash};
 use crate::types::limits::{MESSAGE_BYTES_MAX, PARTITION_KEY_BYTES, SORT_KEY_BYTES};
 use crate::types::time::WallMs;
@@ -18,7 +18,7 @@ use crate::version::codec::is_collection;
 const USUAL_BYTES: usize = 4 << 20;
 /// At this size it ends even in the middle of a message.
 const FULL_BYTES: usize = 3 * USUAL_BYTES;
-/// A reader needs 56 bytes for each event, however short it is.
+/// A reader needs 72 bytes for each event, however short it is.
 const EVENTS_MAX: usize = 200_000;
 /// The largest size of a segment in bytes, both compressed and uncompressed. An almost full segment still takes one
 /// more record, which can be as large as a whole message from a node. `RECORD_BYTES_MAX` would be too small for it:
@@ -26,10 +26,14 @@ const EVENTS_MAX: usize = 200_000;
 pub const SEGMENT_BYTES: usize = FULL_BYTES + MESSAGE_BYTES_MAX + USUAL_BYTES;
 /// The fastest regular level, because the command may share its processors with a node.
 const LEVEL: i32 = 1;
+/// The first byte of an event that has a time.
+const NEW_IMAGE: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Event<'a> {
     pub is_scanned: bool,
+    /// Only the new image of a change has this time.
+    pub changed_at: Option<WallMs>,
     pub key: &'a [u8],
     pub sort: &'a [u8],
     /// Empty if not even a tombstone was left.
@@ -50,13 +54,20 @@ pub struct Draft {
     bytes: Vec<u8>,
     events: usize,
     has_collection: bool,
+    has_change: bool,
 }
 
 impl Draft {
     /// Returns the size of the event.
     pub fn push(&mut self, event: Event<'_>) -> u64 {
         let before = self.bytes.len();
-        self.bytes.push(event.is_scanned.into());
+        if let Some(time) = event.changed_at {
+            self.bytes.push(NEW_IMAGE);
+            encode_varint(time.0, &mut self.bytes);
+            self.has_change = true;
+        } else {
+            self.bytes.push(event.is_scanned.into());
+        }
         for field in [event.key, event.sort, event.record] {
             encode_varint(field.len() as u64, &mut self.bytes);
             self.bytes.extend_from_slice(field);
@@ -81,7 +92,13 @@ impl Draft {
     /// Makes the file that follows `tip.segment`.
     pub fn encode(self, tip: Tip, written_ms: WallMs) -> io::Result<(SegmentName, Vec<u8>)> {
         let number = tip.segment.map_or(1, |previous| previous.number.saturating_add(1));
-        let format = if self.has_collection { COLLECTIONS_FORMAT } else { FORMAT };
+        let format = if self.has_change {
+            CHANGES_FORMAT
+        } else if self.has_collection {
+            COLLECTIONS_FORMAT
+        } else {
+            FORMAT
+        };
         let mut header = serde_json::to_vec(&Header { format, written_ms, tip })?;
         header.push(b'\n');
         let size = (header.len() + self.bytes.len()) as u64;
@@ -119,7 +136,7 @@ impl Segment {
         let bytes =
             zstd::bulk::decompress(file, size as usize).map_err(|error| format!("is not valid: {error}"))?;
         let events_from = bytes.iter().position(|byte| *byte == b'\n').ok_or("has no header")? + 1;
-        let Header { tip, written_ms, .. } = from_json(&bytes[..events_from], COLLECTIONS_FORMAT)?;
+        let Header { tip, written_ms, .. } = from_json(&bytes[..events_from], CHANGES_FORMAT)?;
         let previous = tip.segment;
         if name.number.checked_sub(1) != Some(previous.map_or(0, |previous| previous.number)) {
             return Err("was renamed: its number does not follow that of the file before it".into());
@@ -147,13 +164,18 @@ impl Segment {
 }
 
 fn take_event<'a>(rest: &mut &'a [u8]) -> Option<Event<'a>> {
-    let is_scanned = *rest.split_off_first().filter(|kind| **kind <= 1)? == 1;
+    let (is_scanned, changed_at) = match *rest.split_off_first()? {
+        0 => (false, None),
+        1 => (true, None),
+        NEW_IMAGE => (false, Some(WallMs(decode_varint(rest).ok()?))),
+        _ => return None,
+    };
     let mut field = |limit: usize| {
         let length = decode_varint(rest).ok().filter(|length| *length <= limit as u64)?;
         rest.split_off(..length as usize)
     };
     let key = field(PARTITION_KEY_BYTES).filter(|key| !key.is_empty())?;
-    Some(Event { is_scanned, key, sort: field(SORT_KEY_BYTES)?, record: field(SEGMENT_BYTES)? })
+    Some(Event { is_scanned, changed_at, key, sort: field(SORT_KEY_BYTES)?, record: field(SEGMENT_BYTES)? })
 }
 
 #[cfg(test)]
@@ -165,8 +187,8 @@ mod tests {
     #[test]
     fn events_come_back_and_each_flipped_bit_is_found() {
         let events = [
-            Event { is_scanned: true, key: b"\n", sort: b"", record: &[7; 300] },
-            Event { is_scanned: false, key: b"k", sort: b"\xff", record: b"" },
+            Event { is_scanned: true, changed_at: None, key: b"\n", sort: b"", record: &[7; 300] },
+            Event { is_scanned: false, changed_at: None, key: b"k", sort: b"\xff", record: b"" },
         ];
         let mut draft = Draft::default();
         assert_eq!(events.map(|event| draft.push(event)), [306, 6]);

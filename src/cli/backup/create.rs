@@ -13,7 +13,6 @@ use super::times::parse_keep;
 use crate::backup::catalog::some_names;
 use crate::backup::manifest::Manifest;
 use crate::backup::store::Store;
-use crate::cli::columns::table;
 use crate::cli::global::{Global, parse_ttl};
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 
@@ -52,7 +51,7 @@ fn print(global: &Global, made: &Made) -> Result<(), CliError> {
     if global.json() {
         output::print_json(&list::to_json(made.name, &made.manifest))?;
     } else {
-        output::print(table(&list::HEAD, &list::rows(&made.manifest)))?;
+        output::print(list::to_table(list::rows(&made.manifest)))?;
     }
     Ok(())
 }

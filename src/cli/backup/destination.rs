@@ -17,6 +17,7 @@ use crate::proto::{CreateKeyspaceRequest, KeyspaceInfo, UpdateKeyspaceRequest};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::text::escape::excerpt;
 use crate::types::policy::Conflicts;
+use crate::types::time::WallMs;
 
 /// `default` is closed under this name until it is known to be empty. A restore that is stopped before that must check it again.
 const UNCHECKED: &str = "not-known-to-be-empty";
@@ -45,9 +46,16 @@ pub struct Destination {
     pub existing: Option<KeyspaceInfo>,
     pub settings: Settings,
     pub state: State,
+    /// Set if it gets its state of this time, and not that of a backup.
+    pub exact: Option<WallMs>,
 }
 
 impl Destination {
+    /// It gets all writes before this time.
+    pub fn mark(&self) -> WallMs {
+        self.exact.unwrap_or(self.saved.mark_ms)
+    }
+
     fn taken(&self, problem: &str) -> CliError {
         let in_place = if self.name == DEFAULT_KEYSPACE && self.settings.conflicts == Conflicts::Lww {
             ", and --replace-default deletes its keys first"

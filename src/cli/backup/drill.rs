@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::cluster::{ASK_EVERY, Cluster};
 use super::restore::Restore;
 use super::store_args::StoreArgs;
+use super::terminal::Terminal;
 use super::times::parse_moment;
 use crate::backup::catalog::Catalog;
 use crate::backup::store::Store;
@@ -44,7 +45,7 @@ cluster, only disk space for one copy of the data.")]
 pub struct DrillArgs {
     #[command(flatten)]
     pub(super) store: StoreArgs,
-    /// Take the last backup that had ended by then. [default: the newest]
+    /// Restore the state of this time, as `backup restore --at` does. [default: the newest backup]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Option<WallMs>,
     /// Where the node gets its folder. [default: $TMPDIR or /tmp]
@@ -55,7 +56,7 @@ pub struct DrillArgs {
 impl DrillArgs {
     pub(super) async fn run(self, global: &Global, store: &Store) -> CliResult {
         let only = global.keyspace.as_deref();
-        let (_, selection) = Catalog::list(store).await?.select(only, self.at).await?;
+        let (_, selection) = Catalog::list(store).await?.select(only, self.at, &Terminal).await?;
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
         let mut starts = 1;
         let (_node, cluster) = loop {

@@ -14,9 +14,11 @@ use super::cluster::Cluster;
 use super::terminal::Terminal;
 use super::waits::for_nodes;
 use crate::backup::chain::{Chain, Checked};
+use crate::backup::cut::{Chosen, Cut};
 use crate::backup::error::BackupError;
 use crate::backup::last_events::{KEYS_IN_A_PASS, LastEvents};
 use crate::backup::manifest::Saved;
+use crate::backup::names::ChainKind;
 use crate::backup::parts::parts;
 use crate::backup::segment::Event;
 use crate::backup::store::{Store, joined};
@@ -27,7 +29,7 @@ use crate::cli::request::millis;
 use crate::proto;
 use crate::types::limits::{CLOCK_SKEW_MAX, RECORD_BYTES_MAX};
 use crate::types::time::WallMs;
-use crate::version::codec::decode_record;
+use crate::version::codec::{BadBytes, decode_record};
 
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
@@ -48,27 +50,34 @@ pub struct Source {
     keyspace: String,
     /// The newest comes first.
     files: Vec<Checked>,
+    /// Set if the records are set back to a moment between two backups.
+    cut: Option<Cut>,
 }
 
 impl Source {
-    pub async fn verify(store: &Store, saved: &Saved) -> Result<Source, BackupError> {
+    pub async fn verify(store: &Store, saved: &Saved, cut: Option<Cut>) -> Result<Source, BackupError> {
         let chain = Chain::list(store, &saved.chain).await?;
-        Ok(Source { files: chain.check(saved, &Terminal).await?, chain, keyspace: saved.name.clone() })
+        let files = chain.check(&saved.tip, saved.settings.conflicts, &Terminal).await?;
+        Ok(Source { files, chain, keyspace: saved.name.clone(), cut })
+    }
+
+    fn all_files(&self) -> impl Iterator<Item = &Checked> {
+        self.files.iter().chain(self.cut.iter().flat_map(|cut| &cut.files))
     }
 
     pub fn has_collection(&self) -> bool {
-        self.files.iter().any(|file| file.has_collection)
+        self.all_files().any(|file| file.has_collection)
     }
 
-    /// Shows `visit` the last event of each key that has a value at the time `now`.
+    /// Shows `visit` the event that each key gets, if that has a value at the time `now`.
     pub async fn replay(
         &self,
         now: WallMs,
         mut visit: impl AsyncFnMut(Event<'_>) -> Result<(), CliError>,
     ) -> Result<Sums, CliError> {
-        let Source { chain, keyspace, files } = self;
-        let mut last = LastEvents::new(files.iter().map(|file| file.changed).sum(), KEYS_IN_A_PASS);
-        let all = last.passes() * files.iter().map(|file| file.scanned + file.changed).sum::<u64>();
+        let Source { chain, keyspace, files, cut } = self;
+        let mut last = LastEvents::new(self.all_files().map(|file| file.changed).sum(), KEYS_IN_A_PASS);
+        let all = last.passes() * self.all_files().map(Checked::events).sum::<u64>();
         let mut done = 0;
         let mut sums = Sums::new(now);
         let mut progress = Progress::new("restore", 0.0);
@@ -76,39 +85,36 @@ impl Source {
             last.begin(pass);
             let during_scan =
                 files.iter().skip_while(|file| file.scanned == 0).filter(|file| file.changed > 0);
-            let mut reader = chain.read(during_scan.map(|file| file.name));
-            while let Some((name, file)) = reader.recv().await {
-                let segment = chain.decode(name, file)?;
-                segment
-                    .events()
-                    .map_err(|why| chain.error(name, why))?
-                    .iter()
-                    .for_each(|event| last.announce(event));
-                progress.tell(&format!("{keyspace}, reading its changes"), None);
-            }
-            let mut reader = chain.read(files.iter().map(|file| file.name));
-            while let Some((name, file)) = reader.recv().await {
-                let segment = chain.decode(name, file)?;
-                let mut events = segment.events().map_err(|why| chain.error(name, why))?;
-                done += events.len();
-                events.reverse();
-                events.retain(|event| last.is_last(event) && !event.record.is_empty());
-                for event in events.into_iter().rev() {
-                    let mut values = decode_record(event.record)
-                        .map_err(|bad| chain.error(name, bad.to_string()))?
-                        .live(WallMs(0));
-                    let expired = values.extract_if(.., |value| value.expires_at.is_some_and(|at| at <= now));
-                    sums.expired += expired.count() as u64;
-                    sums.add(event.key, event.sort, &values);
-                    if !values.is_empty() {
-                        drop(values);
-                        visit(event).await?;
+            progress.tell(&format!("{keyspace}, reading its changes"), None);
+            chain.visit(during_scan.map(|file| file.name), |event| last.announce(event)).await?;
+            let mut chosen = match cut {
+                Some(cut) => cut.choose(&last).await?,
+                None => Chosen::default(),
+            };
+            let changes = cut.iter().map(|cut| (&cut.chain, &cut.files, ChainKind::Changes));
+            for (chain, files, kind) in [(chain, files, ChainKind::Records)].into_iter().chain(changes) {
+                let mut reader = chain.read(files.iter().map(|file| file.name));
+                while let Some((name, file)) = reader.recv().await {
+                    let segment = chain.decode(name, file)?;
+                    let mut events = segment.events().map_err(|why| chain.error(name, why))?;
+                    done += events.len();
+                    events.reverse();
+                    events.retain(|event| match kind {
+                        ChainKind::Records => last.is_last(event) && !chosen.has_key(event),
+                        ChainKind::Changes => chosen.take(event),
+                    });
+                    for event in events.into_iter().rev().filter(|event| !event.record.is_empty()) {
+                        let has_value =
+                            add(&mut sums, &event, now).map_err(|bad| chain.error(name, bad.to_string()))?;
+                        if has_value {
+                            visit(event).await?;
+                        }
                     }
+                    progress.tell(
+                        &format!("{keyspace}, {} keys", thousands(sums.keys)),
+                        Some(done as f64 / all as f64),
+                    );
                 }
-                progress.tell(
-                    &format!("{keyspace}, {} keys", thousands(sums.keys)),
-                    Some(done as f64 / all as f64),
-                );
             }
         }
         Ok(sums)
@@ -163,6 +169,15 @@ impl Source {
             note(format!("restore: {keyspace} lacks some of its earlier keys, so all are imported again"));
         }
     }
+}
+
+/// Adds the values that an event has at the time `now`. Returns whether there are any.
+fn add(sums: &mut Sums, event: &Event<'_>, now: WallMs) -> Result<bool, BadBytes> {
+    let mut values = decode_record(event.record)?.live(WallMs(0));
+    let expired = values.extract_if(.., |value| value.expires_at.is_some_and(|at| at <= now));
+    sums.expired += expired.count() as u64;
+    sums.add(event.key, event.sort, &values);
+    Ok(!values.is_empty())
 }
 
 async fn stored(cluster: &Cluster, keyspace: &str, now: WallMs) -> Result<Sums, CliError> {

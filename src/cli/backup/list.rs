@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::store_args::StoreArgs;
 use crate::backup::catalog::{Catalog, backup_of};
+use crate::backup::changes::SavedChanges;
 use crate::backup::manifest::{Manifest, Saved};
 use crate::backup::names::ManifestName;
 use crate::backup::store::Store;
@@ -14,7 +15,9 @@ use crate::cli::global::Global;
 use crate::cli::output::{self, CliResult, Exit};
 use crate::cli::progress::{Progress, thousands};
 
-pub const HEAD: [&str; 6] = ["ENDED", "KEYSPACE", "KIND", "RECORDS", "SIZE", "WHOLE"];
+const HEAD: [&str; 8] = ["ENDED", "KEYSPACE", "KIND", "RECORDS", "SIZE", "WHOLE", "ANY TIME FROM", "UNTIL"];
+/// The last two columns are shown only if a backup has changes.
+const USUAL_COLUMNS: usize = 6;
 /// A longer list is printed as several tables, which bounds the memory.
 const TABLE_ROWS: usize = 10_000;
 
@@ -24,7 +27,8 @@ const TABLE_ROWS: usize = 10_000;
   quoral backup list /backups/quoral
   quoral backup list s3://bucket/quoral --keyspace carts -o json
 
-`quoral backup restore --at` takes the times of the first column.")]
+`quoral backup restore --at` takes the times of the first column. For a keyspace
+with a history, it also takes any time between those of the last two columns.")]
 pub struct ListArgs {
     #[command(flatten)]
     pub(super) store: StoreArgs,
@@ -65,12 +69,12 @@ impl ListArgs {
             waiting.extend(rows(&manifest));
             if waiting.len() >= TABLE_ROWS {
                 progress.clear();
-                output::print(table(&HEAD, &std::mem::take(&mut waiting)))?;
+                output::print(to_table(std::mem::take(&mut waiting)))?;
             }
         }
         progress.clear();
         if !waiting.is_empty() {
-            output::print(table(&HEAD, &waiting))?;
+            output::print(to_table(waiting))?;
         }
         damage.map_or(result, |error| Err(error.into()))
     }
@@ -88,16 +92,32 @@ fn whole(saved: &Saved) -> &'static str {
     }
 }
 
+pub fn to_table(mut rows: Vec<Vec<String>>) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(USUAL_COLUMNS);
+    for row in &mut rows {
+        row.resize(columns, "-".into());
+    }
+    table(&HEAD[..columns], &rows)
+}
+
+fn changes_bytes(saved: &Saved) -> u64 {
+    saved.changes.as_ref().map_or(0, |changes| changes.tip.stored_bytes)
+}
+
 pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
     let row = |saved: &Saved| {
-        vec![
+        let mut row = vec![
             manifest.ended_ms.utc(),
             saved.name.clone(),
             kind(saved).into(),
             thousands(saved.records),
-            show_size(saved.bytes),
+            show_size(saved.bytes.saturating_add(changes_bytes(saved))),
             whole(saved).into(),
-        ]
+        ];
+        if let Some((from, until)) = saved.changes.as_ref().and_then(SavedChanges::range) {
+            row.extend([from.utc(), until.utc()]);
+        }
+        row
     };
     manifest.keyspaces.iter().map(row).collect()
 }
@@ -105,7 +125,12 @@ pub fn rows(manifest: &Manifest) -> Vec<Vec<String>> {
 pub fn to_json(name: ManifestName, manifest: &Manifest) -> Value {
     let keyspace = |saved: &Saved| {
         let Saved { name, mark_ms, records, bytes, .. } = saved;
-        json!({ "name": name, "kind": kind(saved), "mark_ms": mark_ms, "records": records, "bytes": bytes, "whole": saved.is_whole() })
+        let mut keyspace = json!({ "name": name, "kind": kind(saved), "mark_ms": mark_ms, "records": records, "bytes": bytes, "whole": saved.is_whole() });
+        if let Some((from, until)) = saved.changes.as_ref().and_then(SavedChanges::range) {
+            keyspace["changes"] =
+                json!({ "from_ms": from, "until_ms": until, "bytes": changes_bytes(saved) });
+        }
+        keyspace
     };
     json!({
         "manifest": name.path(),

@@ -13,7 +13,8 @@ use super::store_args::StoreArgs;
 use super::terminal::Terminal;
 use super::times::{now, parse_moment, show_span};
 use super::users;
-use crate::backup::catalog::{Catalog, suggest_earlier};
+use crate::backup::catalog::{Catalog, Selection, some_names, suggest_earlier};
+use crate::backup::cut::Cut;
 use crate::backup::hold::Hold;
 use crate::backup::manifest::Saved;
 use crate::backup::names::ManifestName;
@@ -47,9 +48,10 @@ pub struct RestoreArgs {
     /// Restore one keyspace under this name.
     #[arg(long = "as", value_name = "NAME")]
     new_name: Option<String>,
-    /// Take the last backup that had ended by then. [default: the newest]
+    /// Restore the state of this time. [default: the newest backup]
     ///
-    /// A time such as 2026-03-01T14:05:00Z, or how long ago, such as 10m.
+    /// A time such as 2026-03-01T14:05:00Z, or how long ago, such as 10m. A keyspace whose changes of that time
+    /// are not saved gets the last backup that had ended by then.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Option<WallMs>,
     /// Also restore users and their rights, without tokens.
@@ -89,6 +91,12 @@ impl RestoreArgs {
             error
         })?;
         report.print(global)?;
+        if let Some(names) = report.names(|to| to.saved.changes.is_some()) {
+            note(format!(
+                "restore: the history of {names} is not restored, nor a table's stream or recovery; \
+                 `quoral keyspace update NAME --history` begins a new one"
+            ));
+        }
         if report.users > 0 {
             note("restore: tokens are not restored; `quoral user token add NAME` makes one");
         }
@@ -115,6 +123,7 @@ pub struct Restore<'a> {
 
 pub struct Report {
     manifest: ManifestName,
+    at: Option<WallMs>,
     keyspaces: Vec<(Destination, Sums)>,
     users: u64,
     is_other_cluster: bool,
@@ -140,8 +149,9 @@ impl RestoreHold {
 
 fn stopped(destination: &Destination, error: CliError) -> CliError {
     let name = &destination.name;
+    let how = if destination.exact.is_some() { " without --at" } else { "" };
     let message =
-        format!("the restore of {name:?} is not complete: {error}. The same command resumes from here");
+        format!("the restore of {name:?} is not complete: {error}. The same command{how} resumes from here");
     CliError { message, ..error }
 }
 
@@ -177,12 +187,17 @@ impl Restore<'_> {
         let clock = Instant::now();
         let began = now();
         let existing = cluster.keyspaces().await?;
-        let (manifest, selection) = self.catalog(&existing).await?.select(self.only, self.at).await?;
-        let restoring = self.name(manifest);
+        let (catalog, at) = self.catalog(&existing).await?;
+        let (manifest, selection) = catalog.select(self.only, at, &Terminal).await?;
+        let exact = if selection.exact.is_empty() { None } else { at };
+        let restoring = match exact {
+            Some(at) => format!("{}-{:x}", self.name(manifest), at.0),
+            None => self.name(manifest),
+        };
         let owner = format!("{restoring} {}", cluster.id);
         let taken =
             Hold::take_for_restore(store, &owner, cluster.clock(), manifest, &selection, &Terminal).await?;
-        *hold = taken.map(|hold| RestoreHold { hold, restoring });
+        *hold = taken.map(|hold| RestoreHold { hold, restoring: restoring.clone() });
         if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
             note(format!("restore: {lack}"));
         }
@@ -199,11 +214,16 @@ impl Restore<'_> {
             })?;
             users::check(cluster, saved).await?;
         }
-        let saved: Vec<Saved> = selection.keyspaces.into_values().map(|(_, saved)| saved).collect();
+        let saved: Vec<Saved> = selection.keyspaces.values().map(|(_, saved)| saved.clone()).collect();
         self.check_options(&saved)?;
         let mut work = Vec::new();
         if self.with_data {
-            work = self.check(self.destinations(manifest, saved.clone(), &existing).await?).await?;
+            let destinations = self.destinations(&restoring, &selection, exact, &existing).await?;
+            let cuts = match exact {
+                Some(at) => Cut::all(store, &selection, at, &Terminal).await.map_err(suggest_earlier)?,
+                None => BTreeMap::new(),
+            };
+            work = self.check(destinations, cuts).await?;
         }
         for (destination, source) in &work {
             destination.close(cluster, source).await.map_err(|error| match error.exit {
@@ -235,30 +255,46 @@ impl Restore<'_> {
             }
         }
 
-        Ok(Report { manifest, keyspaces, users, is_other_cluster, began, took_ms: millis(clock.elapsed()) })
+        Ok(Report {
+            manifest,
+            at,
+            keyspaces,
+            users,
+            is_other_cluster,
+            began,
+            took_ms: millis(clock.elapsed()),
+        })
     }
 
-    /// The name of this restore in the cluster map. Only the same command with the same backup has the same name.
+    /// The name of this restore in the cluster map. Only the same command with the same backup has the same name. A restore to a
+    /// moment between backups appends that time.
     fn name(&self, manifest: ManifestName) -> String {
         let ttl = if self.disables_table_ttl { "/no-ttl" } else { "" };
         let options = format!("{}/{}{ttl}", self.only.unwrap_or_default(), self.new_name.unwrap_or_default());
         format!("{:032x}-{:08x}", manifest.hash, crc32fast::hash(options.as_bytes()))
     }
 
-    /// Leaves out the backups that were made since this restore was stopped, because two backups must not be merged.
-    async fn catalog(&self, existing: &[KeyspaceInfo]) -> Result<Catalog, CliError> {
+    /// Leaves out the backups that were made since this restore was stopped, because two backups must not be merged. Also returns
+    /// the time to restore, which is that of the stopped restore if the command has none.
+    async fn catalog(&self, existing: &[KeyspaceInfo]) -> Result<(Catalog, Option<WallMs>), CliError> {
         let mut catalog = Catalog::list(self.store).await?;
-        let is_begun = |manifest: &ManifestName| {
+        let begun = |(newer, manifest): (usize, &ManifestName)| {
             let name = self.name(*manifest);
-            existing.iter().any(|info| info.restoring.starts_with(&name))
+            let rest = existing.iter().find_map(|info| info.restoring.strip_prefix(&name))?;
+            let at = rest.split('-').nth(1).and_then(|ms| u64::from_str_radix(ms, 16).ok());
+            Some((newer, at.map(WallMs)))
         };
         if self.at.is_none()
-            && let Some(newer) = catalog.names.iter().position(is_begun)
+            && let Some((newer, at)) = catalog.names.iter().enumerate().find_map(begun)
         {
-            note(format!("restore: going on with the backup of {}", catalog.names[newer].ended.utc()));
+            note(match at {
+                Some(at) => format!("restore: going on with the state of {}", at.utc()),
+                None => format!("restore: going on with the backup of {}", catalog.names[newer].ended.utc()),
+            });
             catalog.names.drain(..newer);
+            return Ok((catalog, at));
         }
-        Ok(catalog)
+        Ok((catalog, self.at))
     }
 
     /// The name that a keyspace of the backup gets.
@@ -284,10 +320,12 @@ impl Restore<'_> {
 
     async fn destinations(
         &self,
-        manifest: ManifestName,
-        mut all: Vec<Saved>,
+        restoring: &str,
+        selection: &Selection,
+        exact: Option<WallMs>,
         existing: &[KeyspaceInfo],
     ) -> Result<Vec<Destination>, CliError> {
+        let mut all: Vec<Saved> = selection.keyspaces.values().map(|(_, saved)| saved.clone()).collect();
         // `default` comes first, because its second check can still refuse the restore.
         all.sort_by_key(|saved| saved.name != DEFAULT_KEYSPACE);
         let members = self.cluster.members().await?;
@@ -297,9 +335,10 @@ impl Restore<'_> {
             let found = existing.iter().find(|info| info.name == name);
             let mut next = Destination {
                 settings: saved.settings.clone(),
+                exact: if selection.exact.contains_key(&saved.name) { exact } else { None },
                 saved,
                 name,
-                restoring: self.name(manifest),
+                restoring: restoring.into(),
                 existing: found.cloned(),
                 state: State::Missing,
             };
@@ -319,11 +358,17 @@ impl Restore<'_> {
         Ok(destinations)
     }
 
-    async fn check(&self, destinations: Vec<Destination>) -> Result<Vec<(Destination, Source)>, CliError> {
+    async fn check(
+        &self,
+        destinations: Vec<Destination>,
+        mut cuts: BTreeMap<String, Cut>,
+    ) -> Result<Vec<(Destination, Source)>, CliError> {
         let has_others = destinations.len() > 1;
         let mut work = Vec::new();
         for destination in destinations {
-            let source = Source::verify(self.store, &destination.saved).await.map_err(suggest_earlier)?;
+            let cut = cuts.remove(&destination.saved.name);
+            let source =
+                Source::verify(self.store, &destination.saved, cut).await.map_err(suggest_earlier)?;
             if destination.saved.has_table_or_long_name() {
                 // An older node would create a table without its schema.
                 let what =
@@ -342,8 +387,8 @@ impl Restore<'_> {
             }
             if let Err(error) = destination.check_usable(self.cluster, &source).await {
                 destination.give_back(self.cluster).await?;
-                let has_nothing_to_fill =
-                    destination.state == State::Default && destination.saved.tip.segment.is_none();
+                let has_nothing_to_fill = destination.state == State::Default
+                    && destination.saved.chains().all(|(_, tip)| tip.segment.is_none());
                 if error.exit != Exit::Conflict || !has_nothing_to_fill || !has_others {
                     return Err(error);
                 }
@@ -380,17 +425,40 @@ impl Restore<'_> {
 }
 
 impl Report {
+    fn names(&self, is_meant: impl Fn(&Destination) -> bool) -> Option<String> {
+        let meant = self.keyspaces.iter().map(|(to, _)| to).filter(|to| is_meant(to));
+        let names: Vec<String> = meant.map(|to| to.name.clone()).collect();
+        (!names.is_empty()).then(|| some_names(&names))
+    }
+
+    /// Says which keyspaces have the state of `--at` itself. A restore without any history has nothing to explain.
+    fn print_moments(&self) -> Result<(), CliError> {
+        let Some(at) = self.at.map(WallMs::utc) else { return Ok(()) };
+        if let Some(names) = self.names(|to| to.exact.is_some()) {
+            output::print_line(format!("Restored to exactly {at}, from saved changes: {names}."))?;
+        }
+        if self.keyspaces.iter().any(|(to, _)| to.saved.changes.is_some())
+            && let Some(names) = self.names(|to| to.exact.is_none())
+        {
+            output::print_line(format!("Restored from the last backup that had ended by {at}: {names}."))?;
+        }
+        Ok(())
+    }
+
     pub fn print(&self, global: &Global) -> Result<(), CliError> {
-        let age_ms = self
-            .keyspaces
-            .iter()
-            .map(|(to, _)| self.began.0.saturating_sub(to.saved.mark_ms.0))
-            .max()
-            .unwrap_or(0);
+        let age_ms =
+            self.keyspaces.iter().map(|(to, _)| self.began.0.saturating_sub(to.mark().0)).max().unwrap_or(0);
         if global.json() {
             let one = |(to, Sums { keys, expired, .. }): &(Destination, Sums)| {
-                let Saved { name, mark_ms, .. } = &to.saved;
-                json!({ "name": to.name, "from": name, "keys": keys, "expired": expired, "n": to.settings.n, "mark_ms": mark_ms })
+                json!({
+                    "name": to.name,
+                    "from": to.saved.name,
+                    "keys": keys,
+                    "expired": expired,
+                    "n": to.settings.n,
+                    "mark_ms": to.mark(),
+                    "exact": to.exact.is_some(),
+                })
             };
             return output::print_json(&json!({
                 "manifest": self.manifest.path(),
@@ -407,9 +475,10 @@ impl Report {
         let rows: Vec<_> = self
             .keyspaces
             .iter()
-            .map(|(to, sums)| vec![to.name.clone(), thousands(sums.keys), to.saved.mark_ms.utc()])
+            .map(|(to, sums)| vec![to.name.clone(), thousands(sums.keys), to.mark().utc()])
             .collect();
         output::print(table(&["KEYSPACE", "KEYS", "HAS ALL WRITES BEFORE"], &rows))?;
+        self.print_moments()?;
         for (to, sums) in self.keyspaces.iter().filter(|(_, sums)| sums.expired > 0) {
             let values = count(sums.expired, "value has expired, and is", "values have expired, and are");
             output::print_line(format!("In {}, {values} left out.", to.name))?;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::changes::ChangeSaver;
 use super::cluster::Cluster;
 use super::delete::note_kept;
 use super::save::Saver;
@@ -258,11 +259,9 @@ impl Round<'_> {
             });
         }
         // The hold does not bind older releases, and `prune --stopped`.
-        for saved in manifest.keyspaces.iter().filter(|saved| saved.tip.segment.is_some()) {
-            if !Chain::list(store, &saved.chain).await?.seems_whole(&saved.tip) {
-                return Err(store
-                    .error(&saved.chain.path(), "has lost a file while the backup was made")
-                    .into());
+        for (chain, tip) in manifest.keyspaces.iter().flat_map(Saved::chains) {
+            if tip.segment.is_some() && !Chain::list(store, chain).await?.seems_whole(tip) {
+                return Err(store.error(&chain.path(), "has lost a file while the backup was made").into());
             }
         }
         manifest.complete &= failure.is_none();
@@ -298,9 +297,11 @@ impl Round<'_> {
         manifest.keyspaces.extend(self.save_each(&saver, &others, failure).await?.into_values());
         let mut split = None;
         if !cas.is_empty() {
+            let changes = Box::pin(ChangeSaver::begin(&saver, &cas)).await;
             let mut catch_up = CatchUp::begin(self.cluster, cas.iter().map(|info| info.id).collect()).await;
             let mut saved = catch_up.during(Box::pin(self.save_each(&saver, &cas, failure))).await?;
             split = Box::pin(catch_up.finish(&saver, &mut saved, self.may_pause)).await?;
+            Box::pin(changes.finish(&mut saved)).await;
             let whole = Some(split.is_none());
             manifest.keyspaces.extend(saved.into_values().map(|saved| Saved { whole, ..saved }));
         }

@@ -11,7 +11,7 @@ use super::waits::for_nodes;
 use crate::backup::base::Base;
 use crate::backup::chain::Chain;
 use crate::backup::manifest::{Saved, Settings, Tip};
-use crate::backup::names::{ChainName, SegmentName, label};
+use crate::backup::names::{ChainKind, ChainName, SegmentName, label};
 use crate::backup::segment::{Draft, Event};
 use crate::backup::store::{Store, joined};
 use crate::cli::columns::show_size;
@@ -72,15 +72,7 @@ impl Saver<'_> {
             indexes: if table.is_some() { Vec::new() } else { self.cluster.indexes(name).await? },
             table,
         };
-        let new = |scan_only| {
-            let chain = ChainName {
-                backup: self.base.number,
-                began: self.cluster.clock(),
-                nonce: self.base.nonce,
-                label: label(name),
-            };
-            (chain, Tip { scan_only, ..Tip::default() })
-        };
+        let new = |scan_only| (self.new_chain(name, ChainKind::Records), Tip { scan_only, ..Tip::default() });
         // After a gap the next way is tried. A mere scan has one only if all nodes are restarted, but the next backup can't build on it.
         let anew = feed.then_some(false).into_iter().chain([true; 2]).map(new);
         let mut is_stalled = false;
@@ -94,17 +86,7 @@ impl Saver<'_> {
                 self.cluster.check_undamaged(info).await?;
             }
             let incarnations = incarnations(&parse_base64("cursor", &base.unwrap_or(&tip).cursor)?);
-            let Saver { cluster, store, .. } = *self;
-            let mut writer = Writer {
-                cluster,
-                store,
-                keyspace: name,
-                chain,
-                tip,
-                incarnations,
-                draft: Draft::default(),
-                upload: None,
-            };
+            let mut writer = Writer { incarnations, ..Writer::new(self, name, chain, tip) };
             let outcome = writer.follow(n).await;
             // After an error of the cluster, this keeps the work for the next attempt.
             let written = writer.settle().await;
@@ -134,9 +116,16 @@ impl Saver<'_> {
                 records,
                 bytes,
                 whole: None,
+                changes: None,
             });
         }
         Err(CliError::new(Exit::Unavailable, "all nodes were restarted during each of its scans"))
+    }
+
+    /// Names a chain that this backup begins now.
+    pub fn new_chain(&self, keyspace: &str, kind: ChainKind) -> ChainName {
+        let Base { number, nonce, .. } = *self.base;
+        ChainName { backup: number, began: self.cluster.clock(), nonce, label: label(keyspace), kind }
     }
 
     /// Whether some of the keyspace was read before this backup began, and no feed has brought the changes since.
@@ -152,21 +141,10 @@ impl Saver<'_> {
     ) -> Result<(), CliError> {
         for (id, saved) in all {
             let Some(changes) = changes.remove(id) else { continue };
-            let mut writer = Writer {
-                cluster: self.cluster,
-                store: self.store,
-                keyspace: &saved.name,
-                chain: saved.chain.clone(),
-                tip: saved.tip.clone(),
-                incarnations: Incarnations::new(),
-                draft: Draft::default(),
-                upload: None,
-            };
+            let mut writer = Writer::new(self, &saved.name, saved.chain.clone(), saved.tip.clone());
             let cursor = parse_base64("cursor", &saved.tip.cursor)?.into();
             writer.add(&proto::WatchResponse { changes, cursor, ..Default::default() }).await?;
-            writer.flush().await?;
-            writer.settle().await?;
-            let mut tip = writer.tip;
+            let mut tip = writer.finish().await?;
             // A restore reads a file for each piece, and this is one more.
             tip.pieces += 1;
             saved.records += tip.records - saved.tip.records;
@@ -227,7 +205,7 @@ async fn stopped_at(chain: &Chain, known: &Tip, info: &proto::KeyspaceInfo, now:
 }
 
 /// Fills one segment while the one before is compressed and written.
-struct Writer<'a> {
+pub struct Writer<'a> {
     cluster: &'a Cluster,
     store: &'a Store,
     keyspace: &'a str,
@@ -240,7 +218,13 @@ struct Writer<'a> {
     upload: Option<JoinHandle<Result<(SegmentName, u64), CliError>>>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub fn new(saver: &Saver<'a>, keyspace: &'a str, chain: ChainName, tip: Tip) -> Writer<'a> {
+        let Saver { cluster, store, .. } = *saver;
+        let incarnations = Incarnations::new();
+        Writer { cluster, store, keyspace, chain, tip, incarnations, draft: Draft::default(), upload: None }
+    }
+
     /// `n` is the number of replicas.
     async fn follow(&mut self, n: u32) -> Result<Outcome, CliError> {
         let cluster = self.cluster;
@@ -310,20 +294,35 @@ impl Writer<'_> {
         // No backup may go on from the middle of a message: it would miss keys, or have a key of the scan twice.
         self.tip.cursor.clear();
         for proto::Change { key, sort, record, .. } in &message.changes {
-            if self.draft.is_full() {
-                self.flush().await?;
-            }
             if record.len() > RECORD_BYTES_MAX {
                 note_large(self.keyspace, key, sort, record.len());
             }
-            let size = self.draft.push(Event { is_scanned: message.scanned, key, sort, record });
-            let bytes =
-                if message.scanned { &mut self.tip.scanned_bytes } else { &mut self.tip.changed_bytes };
-            *bytes = bytes.saturating_add(size);
-            self.tip.records = self.tip.records.saturating_add(1);
+            self.push(Event { is_scanned: message.scanned, changed_at: None, key, sort, record }).await?;
         }
         self.tip.cursor = context_text(&message.cursor);
         Ok(())
+    }
+
+    pub async fn push(&mut self, event: Event<'_>) -> Result<(), CliError> {
+        if self.draft.is_full() {
+            self.flush().await?;
+        }
+        let bytes = if event.is_scanned { &mut self.tip.scanned_bytes } else { &mut self.tip.changed_bytes };
+        *bytes = bytes.saturating_add(self.draft.push(event));
+        self.tip.records = self.tip.records.saturating_add(1);
+        Ok(())
+    }
+
+    /// Ends the file here, if it has its usual size.
+    pub async fn flush_if_large(&mut self) -> Result<(), CliError> {
+        if self.draft.is_worth_a_file() { self.flush().await } else { Ok(()) }
+    }
+
+    /// Stores all events, and returns the end of the chain.
+    pub async fn finish(mut self) -> Result<Tip, CliError> {
+        self.flush().await?;
+        self.settle().await?;
+        Ok(self.tip)
     }
 
     async fn flush(&mut self) -> Result<(), CliError> {

@@ -9,15 +9,16 @@ use serde_json::json;
 use super::store_args::StoreArgs;
 use super::terminal::Terminal;
 use crate::backup::catalog::{Catalog, backup_of};
-use crate::backup::chain::Chain;
+use crate::backup::chain::{Chain, Checked};
 use crate::backup::error::BackupError;
-use crate::backup::manifest::{Manifest, Saved};
+use crate::backup::manifest::{Manifest, Tip};
 use crate::backup::names::{ChainName, SegmentName};
 use crate::backup::store::Store;
 use crate::cli::columns::count;
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 use crate::cli::progress::Progress;
+use crate::types::policy::Conflicts;
 
 /// After so many, more names would not help.
 const PROBLEMS_MAX: usize = 20;
@@ -47,13 +48,19 @@ struct Findings {
 
 impl Findings {
     /// Takes the newest backup of a chain first, because its files include those of the others.
-    async fn check(&mut self, store: &Store, saved: &Saved) -> Result<(), BackupError> {
-        let Some(last) = saved.tip.segment else { return Ok(()) };
-        let good = self.good.entry(saved.chain.clone()).or_default();
+    async fn check(
+        &mut self,
+        store: &Store,
+        name: &ChainName,
+        tip: &Tip,
+        conflicts: Conflicts,
+    ) -> Result<(), BackupError> {
+        let Some(last) = tip.segment else { return Ok(()) };
+        let good = self.good.entry(name.clone()).or_default();
         if good.contains(&last) {
             return Ok(());
         }
-        let chain = Chain::list(store, &saved.chain).await?;
+        let chain = Chain::list(store, name).await?;
         if let Some(newer) =
             chain.newest_first().next().filter(|newer| good.is_empty() && newer.number > last.number)
         {
@@ -65,9 +72,9 @@ impl Findings {
                 )
             ));
         }
-        let files = chain.check(saved, &Terminal).await?;
+        let files = chain.check(tip, conflicts, &Terminal).await?;
         let new = files.iter().filter(|file| good.insert(file.name));
-        self.records += new.map(|file| file.scanned + file.changed).sum::<u64>();
+        self.records += new.map(Checked::events).sum::<u64>();
         Ok(())
     }
 
@@ -108,24 +115,24 @@ impl VerifyArgs {
             keyspaces.retain(|saved| only.is_none_or(|name| name == saved.name));
             backups += u64::from(!keyspaces.is_empty());
             for saved in keyspaces {
-                let Some(last) = saved.tip.segment else { continue };
-                tips.entry(saved.chain.clone())
-                    .or_insert((saved, BTreeMap::new()))
-                    .1
-                    .entry(last)
-                    .or_insert(name);
+                for (chain, tip) in saved.chains() {
+                    let Some(last) = tip.segment else { continue };
+                    let newest = || (tip.clone(), saved.settings.conflicts, BTreeMap::new());
+                    let (_, _, lasts) = tips.entry(chain.clone()).or_insert_with(newest);
+                    lasts.entry(last).or_insert(name);
+                }
             }
             progress.tell(&format!("{backups} manifests"), None);
         }
         let chains = tips.len();
-        for (done, (mut saved, lasts)) in tips.into_values().enumerate() {
+        for (done, (chain, (mut tip, conflicts, lasts))) in tips.into_iter().enumerate() {
             for (last, name) in lasts.into_iter().rev() {
-                saved.tip.segment = Some(last);
+                tip.segment = Some(last);
                 if findings.is_away {
                     break;
                 }
                 // Another command may have deleted the backup meanwhile.
-                if let Err(error) = findings.check(store, &saved).await
+                if let Err(error) = findings.check(store, &chain, &tip, conflicts).await
                     && !(error.is_damage() && catalog.is_gone(name).await)
                 {
                     findings.add(error);

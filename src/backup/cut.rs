@@ -1,0 +1,100 @@
+//! Sets the records of a backup back to a moment that its changes cover (rule 20 of `mod.rs`).
+//!
+//! The *cut* is the greatest stamp that is restored. It is the same for all keyspaces, and all writes of a transaction have one
+//! stamp. So a restore has each transaction completely or not at all.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::catalog::Selection;
+use super::chain::{Chain, Checked};
+use super::changes::Moment;
+use super::error::BackupError;
+use super::last_events::{KeyHash, LastEvents, key_hash};
+use super::observer::Observer;
+use super::segment::Event;
+use super::store::Store;
+use crate::types::time::WallMs;
+use crate::version::codec::decode_record;
+use crate::version::hlc::Stamp;
+
+/// The saved changes of one keyspace, whose files are all good, and the stamp up to which they count.
+pub struct Cut {
+    pub chain: Chain,
+    pub files: Vec<Checked>,
+    stamp: Stamp,
+}
+
+/// The records were checked with their files. An empty one stands for a key without a record.
+fn stamp_of(event: &Event<'_>) -> Stamp {
+    decode_record(event.record).map_or(Stamp(0), |record| record.stamp())
+}
+
+impl Cut {
+    /// Checks the changes of the keyspaces that get their state of the time `at`, and chooses their stamp. They are keyed by name.
+    pub async fn all(
+        store: &Store,
+        selection: &Selection,
+        at: WallMs,
+        observer: &dyn Observer,
+    ) -> Result<BTreeMap<String, Cut>, BackupError> {
+        let mut moment = Moment::at(at);
+        let mut cuts = BTreeMap::new();
+        for (name, (_, saved)) in &selection.keyspaces {
+            let Some(changes) = &saved.changes else { continue };
+            if !selection.exact.contains_key(name) {
+                continue;
+            }
+            let chain = Chain::list(store, &changes.chain).await?;
+            let files = chain.check(&changes.tip, saved.settings.conflicts, observer).await?;
+            moment.include(changes.after.ms, changes.after.stamp);
+            let include = |event: &Event<'_>| {
+                if let Some(changed_at) = event.changed_at {
+                    moment.include(changed_at, stamp_of(event));
+                }
+            };
+            chain.visit(files.iter().map(|file| file.name), include).await?;
+            cuts.insert(name.clone(), Cut { chain, files, stamp: changes.until.stamp });
+        }
+        for cut in cuts.values_mut() {
+            cut.stamp = cut.stamp.min(moment.stamp);
+        }
+        Ok(cuts)
+    }
+
+    /// Chooses the images of the keys for which `last` makes its present pass. Each of these keys has an old image, which
+    /// counts as `changed`. So their number is known when the passes are planned.
+    pub async fn choose(&self, last: &LastEvents) -> Result<Chosen, BackupError> {
+        let mut chosen = Chosen::default();
+        let offer = |event: &Event<'_>| {
+            if let Some(hash) = last.in_this_pass(event) {
+                let best = chosen.stamps.entry(hash).or_default();
+                let stamp = stamp_of(event);
+                if stamp <= self.stamp {
+                    *best = (*best).max(Some(stamp));
+                }
+            }
+        };
+        self.chain.visit(self.files.iter().map(|file| file.name), offer).await?;
+        Ok(chosen)
+    }
+}
+
+/// The image that each key with a change gets.
+#[derive(Default)]
+pub struct Chosen {
+    /// `None` if the key gets no image, or if that has been taken.
+    stamps: HashMap<KeyHash, Option<Stamp>>,
+}
+
+impl Chosen {
+    /// Whether the changes decide what this key gets.
+    pub fn has_key(&self, event: &Event<'_>) -> bool {
+        !self.stamps.is_empty() && self.stamps.contains_key(&key_hash(event.key, event.sort))
+    }
+
+    /// Whether the key gets this image. It is true at most once for each key.
+    pub fn take(&mut self, event: &Event<'_>) -> bool {
+        let Some(best) = self.stamps.get_mut(&key_hash(event.key, event.sort)) else { return false };
+        best.take_if(|best| *best == stamp_of(event)).is_some()
+    }
+}

@@ -1,0 +1,238 @@
+//! Saves the changes of the keyspaces that have a history (rules 18 and 19 of `src/backup/mod.rs`).
+//!
+//! Trouble with a history never costs a backup its records. The backup then has no changes of that keyspace, and the next one
+//! begins where this one should have begun.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::save::{Saver, Writer};
+use super::times::now;
+use super::whole::SavedById;
+use crate::backup::changes::{Moment, Recorder, SavedChanges};
+use crate::backup::manifest::Tip;
+use crate::backup::names::ChainKind;
+use crate::backup::segment::Event;
+use crate::cli::history::shards::{ShardReader, drain, seek};
+use crate::cli::output::{CliError, Exit, note};
+use crate::cli::progress::{Progress, thousands};
+use crate::proto::seek_history_request::Start;
+use crate::proto::{self, HistoryPosition, KeyspaceInfo};
+use crate::types::ids::LogId;
+use crate::types::time::WallMs;
+use crate::version::hlc::Stamp;
+use crate::wire::history::{read_change, read_position};
+
+/// A call is repeated for this long, which is enough for another node to take over a shard.
+const RETRY_FOR: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Two passes usually do. More are needed only while nodes issue stamps of the past.
+const PASSES_MAX: u32 = 100;
+
+/// Saves the changes of all keyspaces of one backup.
+pub struct ChangeSaver<'a> {
+    saver: &'a Saver<'a>,
+    /// By the id of each keyspace with a history: what the manifest says if none of its changes are saved.
+    unsaved: BTreeMap<u32, SavedChanges>,
+    readers: Vec<Reader<'a>>,
+}
+
+/// Reads one history.
+struct Reader<'a> {
+    saver: &'a Saver<'a>,
+    keyspace: &'a KeyspaceInfo,
+    changes: SavedChanges,
+    /// Where each shard goes on.
+    next: Vec<HistoryPosition>,
+}
+
+impl<'a> ChangeSaver<'a> {
+    /// Notes the ends of all shards. It must return before these keyspaces are read.
+    pub async fn begin(saver: &'a Saver<'a>, keyspaces: &[&'a KeyspaceInfo]) -> ChangeSaver<'a> {
+        let mut this = ChangeSaver { saver, unsaved: BTreeMap::new(), readers: Vec::new() };
+        for &keyspace in keyspaces {
+            let Some(history) = &keyspace.history else { continue };
+            let log = LogId(history.log);
+            let after = saved_until(saver, &keyspace.name, log);
+            let chain = saver.new_chain(&keyspace.name, ChainKind::Changes);
+            let changes = SavedChanges { log, after, until: after, chain, tip: Tip::default() };
+            this.unsaved.insert(keyspace.id, changes.clone());
+            let mut reader = Reader { saver, keyspace, changes, next: Vec::new() };
+            match reader.seek(Start::End(true)).await {
+                Ok((_, ends)) => {
+                    reader.next = ends;
+                    this.readers.push(reader);
+                }
+                Err(error) => reader.warn(&error.message),
+            }
+        }
+        this
+    }
+
+    /// Saves the changes, after all records have been read.
+    pub async fn finish(self, saved: &mut SavedById) {
+        let ChangeSaver { saver, mut unsaved, readers } = self;
+        // A backup that claimed a time in the future would be restored in place of later ones. So both clocks must have reached it.
+        let marks = saved.values().map(|saved| saved.mark_ms);
+        let until = marks.chain(saver.cluster.time()).max().unwrap_or_default().min(now());
+        let mut ready = Vec::new();
+        for mut reader in readers {
+            let Some(records) = saved.get(&reader.keyspace.id) else { continue };
+            if saver.has_resumed_scan(records) {
+                reader.warn("its scan was resumed, so it began before the history was looked at");
+            } else if let Err(error) = reader.rewind().await {
+                reader.warn(&error.message);
+            } else if reader.changes.after.ms < until {
+                ready.push(reader);
+            }
+        }
+        for reader in read_all(ready, until).await {
+            unsaved.insert(reader.keyspace.id, reader.changes);
+        }
+        for (id, saved) in saved {
+            saved.changes = unsaved.remove(id);
+        }
+    }
+}
+
+/// Where the changes of the last backup end, if they are of this log.
+fn saved_until(saver: &Saver<'_>, keyspace: &str, log: LogId) -> Moment {
+    let is_same_cluster = saver.base.cluster.as_ref() == Some(&saver.cluster.id);
+    match saver.base.changes.get(keyspace) {
+        Some(last) if is_same_cluster && last.log == log && last.until.ms <= now() => last.until,
+        _ => Moment::default(),
+    }
+}
+
+/// Makes passes until one brings nothing up to the time `until`. Returns the readers that have all changes up to then.
+async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>> {
+    let mut until = Moment::at(until);
+    for reader in &readers {
+        until.include(reader.changes.after.ms, reader.changes.after.stamp);
+    }
+    for pass in 0..PASSES_MAX {
+        // Only the first pass raises the stamp. Otherwise a node whose clock is behind would raise it again and again.
+        let mut is_quiet = true;
+        let mut see = |changed_at, stamp| {
+            if pass == 0 {
+                until.include(changed_at, stamp);
+            }
+            is_quiet &= stamp > until.stamp;
+        };
+        for mut reader in std::mem::take(&mut readers) {
+            match reader.pass(&mut see).await {
+                Ok(()) => readers.push(reader),
+                Err(error) => reader.warn(&error.message),
+            }
+        }
+        if is_quiet {
+            for reader in &mut readers {
+                reader.changes.until = until;
+            }
+            return readers;
+        }
+    }
+    for reader in readers {
+        reader.warn("changes with old stamps keep coming, so the clock of a node may be behind");
+    }
+    Vec::new()
+}
+
+impl Reader<'_> {
+    fn warn(&self, why: &str) {
+        note(format!("backup: warning: this backup has no changes of {}: {why}", self.keyspace.name));
+    }
+
+    fn shards(&self) -> proto::HistoryShards {
+        proto::HistoryShards { log: self.changes.log.0, ..Default::default() }
+    }
+
+    /// Also returns the beginning of the window. It fails unless the history is open, because it could otherwise lack writes that
+    /// the records have.
+    async fn seek(&self, start: Start) -> Result<(Moment, Vec<HistoryPosition>), CliError> {
+        let client = &self.saver.cluster.client;
+        let answer = patiently(async || seek(client, self.shards(), Some(start)).await).await?;
+        let history = answer.history.unwrap_or_default();
+        let (Some(ms), Some(stamp)) = (history.earliest_ms, history.earliest_stamp) else {
+            return Err(CliError::error(format!("its history is {}", history.state)));
+        };
+        Ok((Moment { ms: WallMs(ms), stamp: Stamp(stamp) }, answer.positions))
+    }
+
+    /// Goes back to the first change that the last backup lacks, or to the oldest one that the cluster still has.
+    async fn rewind(&mut self) -> Result<(), CliError> {
+        let saved = self.changes.after;
+        // The window may have moved on during the scan.
+        let (earliest, _) = self.seek(Start::End(true)).await?;
+        let (_, starts) = self.seek(Start::AboveStamp(saved.stamp.max(earliest.stamp).0)).await?;
+        for (next, start) in self.next.iter_mut().zip(starts) {
+            *next = std::cmp::min_by_key(*next, start, |at| read_position(*at));
+        }
+        if saved.stamp < earliest.stamp {
+            self.changes.after = Moment { ms: earliest.ms.max(saved.ms), ..earliest };
+            if saved != Moment::default() {
+                note(format!(
+                    "backup: warning: the changes of {} from {} to {} are in no backup, and the cluster no longer has them; \
+                     `quoral history keep` makes its window longer",
+                    self.keyspace.name,
+                    saved.ms.utc(),
+                    self.changes.after.ms.utc()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Drains all shards, and saves what is new in them. `see` gets the time and the stamp of each change.
+    async fn pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
+        let client = &self.saver.cluster.client;
+        let name = &self.keyspace.name;
+        let ends = patiently(async || drain(client, self.shards()).await).await?.positions;
+        // This fails if the history was switched off meanwhile. The drain has then succeeded without filing anything.
+        self.seek(Start::End(true)).await?;
+        let mut writer = Writer::new(self.saver, name, self.changes.chain.clone(), self.changes.tip.clone());
+        let mut recorder = Recorder::default();
+        let mut progress = Progress::new("backup", 0.0);
+        let mut count = 0;
+        for (next, end) in self.next.iter_mut().zip(ends) {
+            if read_position(*next) >= read_position(end) {
+                continue;
+            }
+            let mut shard = ShardReader::new(*next, Some(end));
+            while let Some(changes) = patiently(async || shard.next(client).await).await? {
+                for change in changes {
+                    let (key, change) = read_change(change)?;
+                    let (key, sort) = (&key.partition_key()[..], &key.sort_key()[..]);
+                    see(change.wall, change.new.stamp);
+                    for (changed_at, record) in recorder.records(key, sort, &change) {
+                        writer
+                            .push(Event { is_scanned: false, changed_at, key, sort, record: &record })
+                            .await?;
+                    }
+                    count += 1;
+                }
+                writer.flush_if_large().await?;
+                progress.tell(&format!("{name}, {} changes", thousands(count)), None);
+            }
+            *next = end;
+        }
+        self.changes.tip = writer.finish().await?;
+        Ok(())
+    }
+}
+
+async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, CliError>) -> Result<T, CliError> {
+    let until = Instant::now() + RETRY_FOR;
+    loop {
+        match call().await {
+            Err(error)
+                if matches!(error.exit, Exit::Unavailable | Exit::Unknown) && Instant::now() < until =>
+            {
+                sleep(RETRY_PAUSE).await
+            }
+            result => return result,
+        }
+    }
+}
