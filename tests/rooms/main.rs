@@ -5,6 +5,7 @@
 //!
 //! - [`golden`]: one script for each rule of each state machine.
 //! - [`model`]: small models of records, searched completely.
+//! - [`backup`]: the changes that backups save: what they restore, which backup has them, and when they are deleted.
 //! - [`cas`]: properties of the drafts, receipts and promises of `cas` keyspaces, with seeded random input.
 //! - [`feed`]: the same for journals, cursors, modes and restored records.
 //! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
@@ -17,6 +18,7 @@
 //! - [`storage_space`]: the space of deleted data comes back.
 //! - [`fuzz_corpora`]: what fuzzing found, replayed.
 
+mod backup;
 mod canaries;
 mod cas;
 mod dead_rows;

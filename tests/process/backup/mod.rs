@@ -7,6 +7,7 @@ pub mod format;
 mod histories;
 mod large;
 mod minio;
+mod moments;
 pub mod place;
 mod recovery;
 mod refusals;

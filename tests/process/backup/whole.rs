@@ -10,10 +10,10 @@ use super::stops::connect;
 use super::{WITHIN, content, load, start, values};
 use crate::cluster::eventually;
 
-const ACCOUNTS: usize = 30;
+pub const ACCOUNTS: usize = 30;
 
 /// Stops the transfers, also if the test fails.
-struct Stop<'a>(&'a AtomicBool);
+pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {
@@ -23,7 +23,7 @@ impl Drop for Stop<'_> {
 
 /// Moves money from `fed` to `plain`, so that any part of a transfer changes the sum.
 #[tokio::main(flavor = "current_thread")]
-async fn transfer(place: &Place, is_stopped: &AtomicBool, done: &AtomicUsize) {
+pub async fn transfer(place: &Place, is_stopped: &AtomicBool, done: &AtomicUsize) {
     let fed = &connect(place).await.keyspace("fed");
     let client = |first: usize| async move {
         for account in
