@@ -26,7 +26,7 @@
 //! - Terms that are equal when they are cut have no order, and a key has one row for all of them.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -99,6 +99,13 @@ impl Need {
             ..alike[0].clone()
         };
         needs.chunk_by(|a, b| kind(a) == kind(b)).map(merge).collect()
+    }
+
+    /// The part of this need that is about these partitions, if it has any.
+    pub fn within(&self, partitions: &RangeInclusive<PartitionId>) -> Option<Need> {
+        let part: Arc<[PartitionId]> =
+            self.partitions.iter().copied().filter(|at| partitions.contains(at)).collect();
+        (!part.is_empty()).then(|| Need { partitions: part, ..self.clone() })
     }
 
     /// Makes one need for the `incomplete` partitions and one for the rest. A node that lacks some still counts for the rest.
@@ -183,53 +190,60 @@ pub enum Effect {
     Fail(Failure),
 }
 
-/// One page of a query.
+/// Too few nodes have listed their entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Query {
-    plan: Plan,
+pub struct Shortfall {
+    /// A node with a newer map, under which the listing may succeed.
+    pub ahead: Option<NodeId>,
+    pub failure: Failure,
+}
+
+/// Collects the listings of one range until each need is met (rules 7 and 8). The drain of a history uses it too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listings {
+    /// Names the index in an error.
+    subject: String,
+    /// The map that the needs come from.
+    map: MapVersion,
+    needs: Vec<Need>,
     awaited: BTreeSet<NodeId>,
     listings: Vec<Listing>,
     refusals: Vec<Refusal>,
-    /// A node with a newer map.
     ahead: Option<NodeId>,
-    candidates: VecDeque<Vec<u8>>,
-    /// Whether there are entries after the candidates.
-    more: bool,
-    rows: Vec<Row>,
-    bytes: usize,
-    /// How many candidates have given no row.
-    stale: usize,
-    cursor: Option<Vec<u8>>,
 }
 
-impl Query {
-    /// The plan must have at least one need.
-    pub fn new(plan: Plan) -> Query {
-        Query {
-            awaited: plan.needs.iter().flat_map(|need| need.owners.iter().copied()).collect(),
-            plan,
-            listings: Vec::new(),
-            refusals: Vec::new(),
-            ahead: None,
-            candidates: VecDeque::new(),
-            more: false,
-            rows: Vec::new(),
-            bytes: 0,
-            stale: 0,
-            cursor: None,
+impl Listings {
+    /// There must be at least one need.
+    pub fn new(subject: String, map: MapVersion, needs: Vec<Need>) -> Listings {
+        let awaited = needs.iter().flat_map(|need| need.owners.iter().copied()).collect();
+        Listings { subject, map, needs, awaited, listings: Vec::new(), refusals: Vec::new(), ahead: None }
+    }
+
+    /// The nodes whose answers are missing. At first these are all that must be asked.
+    pub fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.awaited.iter().copied()
+    }
+
+    /// Returns the outcome once, at the last answer at the latest.
+    pub fn add(&mut self, node: NodeId, answer: Result<Listing, String>) -> Option<Result<(), Shortfall>> {
+        if !self.awaited.remove(&node) {
+            return None;
         }
+        let outcome = self.count(node, answer)?;
+        self.awaited.clear();
+        Some(outcome)
     }
 
     /// Rule 7.
-    fn count(&mut self, node: NodeId, answer: Result<Listing, String>) -> Option<Effect> {
-        let map = self.plan.map;
+    fn count(&mut self, node: NodeId, answer: Result<Listing, String>) -> Option<Result<(), Shortfall>> {
+        let map = self.map;
         if let Some(Listing { incomplete, .. }) =
             answer.as_ref().ok().filter(|listing| !listing.incomplete.is_empty())
         {
-            self.plan.needs = self.plan.needs.iter().flat_map(|need| need.split(incomplete)).collect();
+            self.needs = self.needs.iter().flat_map(|need| need.split(incomplete)).collect();
         }
         let mut why = None;
-        for need in self.plan.needs.iter_mut().filter(|need| need.owners.contains(&node)) {
+        for need in self.needs.iter_mut().filter(|need| need.owners.contains(&node)) {
             need.answered += 1;
             match &answer {
                 Err(problem) => why = Some(problem.as_str()),
@@ -251,40 +265,73 @@ impl Query {
         self.refusals.extend(why.map(|why| Refusal { node, name: node.to_string(), why: why.into() }));
         self.ahead = answer.as_ref().is_ok_and(|listing| listing.map > map).then_some(node).or(self.ahead);
         self.listings.extend(answer);
-        self.plan
-            .needs
-            .retain(|need| need.counted + u8::from(canary::is_on(Canary::ListingsTooFew)) < need.r);
-        let need = self.plan.needs.iter().find(|need| need.is_impossible())?;
+        self.needs.retain(|need| need.counted + u8::from(canary::is_on(Canary::ListingsTooFew)) < need.r);
+        let Some(need) = self.needs.iter().find(|need| need.is_impossible()) else {
+            return self.needs.is_empty().then_some(Ok(()));
+        };
         let refusals = self.refusals.iter().filter(|refusal| need.owners.contains(&refusal.node));
-        let text =
-            format!("too few replicas can answer from index {:?}: {} needed", self.plan.index.name, need.r);
+        let text = format!("too few replicas can answer from {}: {} needed", self.subject, need.r);
         let failure = Failure {
             required: need.r.into(),
             received: need.counted.into(),
             refusals: refusals.cloned().collect(),
             ..Failure::with_text(Cause::Unavailable, text)
         };
-        Some(match self.ahead {
-            Some(node) => Effect::Outdated(node, failure),
-            None => Effect::Fail(failure),
-        })
+        Some(Err(Shortfall { ahead: self.ahead, failure }))
     }
 
-    /// Rule 8.
-    fn unite(&mut self) {
-        let Plan { index, range, reverse, .. } = &self.plan;
+    /// Rule 8. Returns the entries, and the last one that they cover if more follow it.
+    pub fn unite(&mut self, reverse: bool) -> (BTreeSet<Vec<u8>>, Option<Vec<u8>>) {
         let listings = std::mem::take(&mut self.listings);
         let ends =
             listings.iter().filter(|listing| listing.more).filter_map(|listing| listing.entries.last());
-        let end = if *reverse { ends.max() } else { ends.min() }.cloned();
+        let end = if reverse { ends.max() } else { ends.min() }.cloned();
         let is_covered = |entry: &Vec<u8>| {
-            end.as_ref().is_none_or(|end| if *reverse { entry >= end } else { entry <= end })
+            end.as_ref().is_none_or(|end| if reverse { entry >= end } else { entry <= end })
                 || canary::is_on(Canary::ListingsUncut)
         };
+        let all = listings.into_iter().flat_map(|listing| listing.entries).filter(is_covered).collect();
+        (all, end)
+    }
+}
+
+/// One page of a query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    /// Its needs have moved to `listings`.
+    plan: Plan,
+    listings: Listings,
+    candidates: VecDeque<Vec<u8>>,
+    /// Whether there are entries after the candidates.
+    more: bool,
+    rows: Vec<Row>,
+    bytes: usize,
+    /// How many candidates have given no row.
+    stale: usize,
+    cursor: Option<Vec<u8>>,
+}
+
+impl Query {
+    /// The plan must have at least one need.
+    pub fn new(mut plan: Plan) -> Query {
+        let subject = format!("index {:?}", plan.index.name);
+        Query {
+            listings: Listings::new(subject, plan.map, std::mem::take(&mut plan.needs)),
+            plan,
+            candidates: VecDeque::new(),
+            more: false,
+            rows: Vec::new(),
+            bytes: 0,
+            stale: 0,
+            cursor: None,
+        }
+    }
+
+    fn take_candidates(&mut self) {
+        let Plan { index, range, reverse, .. } = &self.plan;
+        let (all, end) = self.listings.unite(*reverse);
         // The rights of the client may end where the range ends.
         let is_wanted = |entry: &Vec<u8>| range.contains(entry) && entries::key_of(index, entry).is_some();
-        let all = listings.into_iter().flat_map(|listing| listing.entries);
-        let all: BTreeSet<Vec<u8>> = all.filter(is_covered).collect();
         let wanted = all.into_iter().filter(is_wanted);
         self.candidates = if *reverse { wanted.rev().collect() } else { wanted.collect() };
         self.more = end.is_some();
@@ -334,19 +381,18 @@ impl Machine for Query {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Start => effects.extend(self.awaited.iter().copied().map(Effect::List)),
-            Event::Listed(node, _) if !self.awaited.contains(&node) => {}
-            Event::Listed(node, answer) => {
-                self.awaited.remove(&node);
-                if let Some(failure) = self.count(node, answer) {
-                    self.awaited.clear();
-                    effects.push(failure);
-                } else if self.plan.needs.is_empty() {
-                    self.awaited.clear();
-                    self.unite();
+            Event::Start => effects.extend(self.listings.awaited().map(Effect::List)),
+            Event::Listed(node, answer) => match self.listings.add(node, answer) {
+                None => {}
+                Some(Ok(())) => {
+                    self.take_candidates();
                     effects.push(self.go_on(false));
                 }
-            }
+                Some(Err(Shortfall { ahead: Some(node), failure })) => {
+                    effects.push(Effect::Outdated(node, failure))
+                }
+                Some(Err(Shortfall { ahead: None, failure })) => effects.push(Effect::Fail(failure)),
+            },
             Event::Got(results) => {
                 for result in results {
                     if self.is_full() {
@@ -366,7 +412,7 @@ impl Machine for Query {
     fn check_invariants(&self) {
         assert!(self.rows.len() <= self.plan.limit, "a page has more rows than its limit");
         assert!(
-            self.candidates.is_empty() || self.plan.needs.is_empty(),
+            self.candidates.is_empty() || self.listings.needs.is_empty(),
             "too few replicas have named the candidates"
         );
     }
