@@ -7,6 +7,7 @@
 //! only cost a get.
 //!
 //! The entry of an expired value stays until its record is purged. `live_entries.rs` leaves it out of listings.
+//! `unfiled.rs` has the entries of hidden indexes.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -14,9 +15,9 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::lost;
 use super::scan::{self, BadPage, PageRequest};
 use super::stored::{self, LoadError, RecordState};
+use super::{lost, unfiled};
 use crate::canary::{self, Canary};
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::Modes;
@@ -32,7 +33,7 @@ use crate::version::entries::entry;
 use crate::version::record::Record;
 use crate::version::terms::{Indexed, Terms};
 
-const PREFIX_BYTES: usize = 1 + 8;
+pub(super) const PREFIX_BYTES: usize = 1 + 8;
 
 /// The storage key of an entry.
 pub(super) fn key_of(id: IndexId, entry: &[u8]) -> Vec<u8> {
@@ -114,19 +115,45 @@ impl Changes {
     }
 }
 
+/// The write that the hidden index needs beside that of a record. A put of its entry costs less than a look at the old record.
+fn hidden_write(storage: &dyn Storage, id: IndexId, storage_key: &[u8], new: &RecordState) -> Option<Write> {
+    let (partition, _) = schema::split_range(storage_key)?;
+    let entry = || key_of(id, &unfiled::entry(partition, storage_key));
+    let record = match new {
+        RecordState::Nothing => None,
+        RecordState::Sound(stored) => Some(&stored.record),
+        // The damaged version may have had an outbox, so its entry stays.
+        RecordState::Damaged(damage) => {
+            Some(damage.since.as_ref().filter(|since| unfiled::is_listed(since))?)
+        }
+    };
+    if record.is_some_and(unfiled::is_listed) {
+        return Some(Write::Put(entry(), Bytes::new()));
+    }
+    let old = stored::load(storage, storage_key);
+    let may_have_entry = old.map_or(true, |old| old.is_some_and(|old| unfiled::is_listed(&old.record)));
+    may_have_entry.then(|| Write::Delete(entry()))
+}
+
 /// What must be written together with `batch`. It reads the old records of keyspaces that have an index.
 pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
     let mut changes = Changes::default();
     let mut seen = BTreeSet::new();
     // The last write of a key counts.
     for write in batch.writes.iter().rev() {
-        let indexes = schema::split_range(write.key()).and_then(|(_, keyspace)| modes.indexes.get(&keyspace));
-        let Some(indexes) = indexes.filter(|_| seen.insert(write.key())) else { continue };
-        let Some((_, _, key)) = schema::split_record_key(write.key()) else { continue };
+        let Some((_, keyspace)) = schema::split_range(write.key()) else { continue };
+        if !modes.is_indexed(keyspace) || !seen.insert(write.key()) {
+            continue;
+        }
         let new = match write {
             Write::Put(storage_key, value) => stored::slot(storage_key, value),
             Write::Delete(_) => Ok(RecordState::Nothing),
         };
+        if let (Some(id), Ok(new)) = (modes.hidden_index(keyspace), &new) {
+            changes.writes.extend(hidden_write(storage, id, write.key(), new));
+        }
+        let Some(indexes) = modes.indexes.get(&keyspace) else { continue };
+        let Some((_, _, key)) = schema::split_record_key(write.key()) else { continue };
         let old = || stored::load(storage, write.key()).ok().flatten().map(|stored| stored.record);
         let (old, new) = match new {
             Ok(RecordState::Nothing) => (old(), None),
@@ -240,12 +267,32 @@ impl BuildStep {
 
     /// Reads the records again, and returns their entries with the new progress. No record may be written before these are.
     pub fn changes(&self, storage: &dyn Storage, index: &Index) -> Result<Changes, LoadError> {
+        self.changes_by(storage, |changes, _, key, record| {
+            changes.replace(self.id, index, key, &Replacement::new(&BTreeSet::new(), &values(record)));
+        })
+    }
+
+    /// The same for a hidden index.
+    pub fn hidden_changes(&self, storage: &dyn Storage) -> Result<Changes, LoadError> {
+        self.changes_by(storage, |changes, partition, key, record| {
+            if record.as_ref().is_some_and(unfiled::is_listed) {
+                let entry = unfiled::entry(partition, &schema::record_key(partition, self.keyspace, key));
+                changes.writes.push(Write::Put(key_of(self.id, &entry), Bytes::new()));
+            }
+        })
+    }
+
+    fn changes_by(
+        &self,
+        storage: &dyn Storage,
+        add_entries: impl Fn(&mut Changes, PartitionId, &Key, Option<Record>),
+    ) -> Result<Changes, LoadError> {
         let mut changes = Changes::default();
         let mut end = self.end.clone();
         for storage_key in &self.storage_keys {
             let Some((partition, _, key)) = schema::split_record_key(storage_key) else { continue };
             let record = stored::load(storage, storage_key)?.map(|stored| stored.record);
-            changes.replace(self.id, index, &key, &Replacement::new(&BTreeSet::new(), &values(record)));
+            add_entries(&mut changes, partition, &key, record);
             if changes.writes.len() >= INDEX_STEP {
                 let after = Some(storage_key[schema::RANGE_BYTES..].to_vec());
                 end = Progress { partitions: partition.0.into(), after };
@@ -261,7 +308,8 @@ impl BuildStep {
 pub fn after_loss(modes: &Modes, lost: &Span) -> Batch {
     let is_hit =
         |id: &IndexId| lost.within(span(*id).bounds()).is_some() && !canary::is_on(Canary::LossUnbuilt);
-    let hit = modes.all_indexes().map(|(_, id, _)| id).filter(is_hit);
+    let hidden = modes.histories.logs.keys().map(|log| IndexId::of_log(*log));
+    let hit = modes.all_indexes().map(|(_, id, _)| id).chain(hidden).filter(is_hit);
     Batch { writes: hit.map(|id| Write::Delete(key_of(id, &[]))).collect() }
 }
 
@@ -300,8 +348,12 @@ impl ListEntries {
         if !progress.is_complete(partitions) && !canary::is_on(Canary::ListedUnbuilt) {
             return Err(Unlisted::Building { done: progress.partitions, all: partitions.count() });
         }
+        Ok(self.storage_keys())
+    }
+
+    pub(super) fn storage_keys(&self) -> Span {
         let from = key_of(self.id, &self.range.start).max(successor(&key_of(self.id, &[])));
-        Ok(Span { from, to: key_of(self.id, &self.range.end) })
+        Span { from, to: key_of(self.id, &self.range.end) }
     }
 
     /// Does the same as [`ListEntries::read`] for a part of [`ListEntries::span`].
@@ -329,7 +381,7 @@ impl ListEntries {
 /// Deletes for the first keys of dropped indexes after the key `after`. The batch is empty if there are none. The id of a
 /// later map is left alone: after a crash, entries can be newer than the stored map.
 pub fn sweep(storage: &dyn Storage, map: &ClusterMap, after: &[u8]) -> Result<Batch, StorageError> {
-    let mut kept: Vec<Span> = map.modes.all_indexes().map(|(_, id, _)| span(id)).collect();
+    let mut kept: Vec<Span> = map.kept_indexes().into_iter().map(|(_, id)| span(id)).collect();
     for later in IndexId::after(map.version) {
         kept.push(Span { from: span(*later.start()).from, to: span(*later.end()).to });
     }

@@ -26,6 +26,7 @@
 //! - [`partition_copies`] knows of which partitions this node may use its copy.
 //! - [`transfer`] reads a page of a tree for a node that copies all of it.
 //! - [`index`] keeps the entries of indexes in step with the records. [`live_entries`] lists them without the expired ones.
+//! - [`unfiled`] is the hidden index of the records whose changes are not in their history yet.
 //! - [`sweep`] finds the records of dropped keyspaces.
 //! - [`refill`] says what a node that lost its disk must not do until it has its records back.
 //!
@@ -82,3 +83,4 @@ pub mod stamp_warm_up;
 pub mod stored;
 pub mod sweep;
 pub mod transfer;
+pub mod unfiled;

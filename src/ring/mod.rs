@@ -50,6 +50,7 @@ pub mod founding;
 pub mod histories;
 pub mod history;
 pub mod history_uses;
+mod indexed;
 pub mod joining;
 pub mod keyspaces;
 pub mod layout;

@@ -8,19 +8,23 @@ use serde::{Deserialize, Serialize};
 
 use super::attribute::TermAttributes;
 use super::error::Invalid;
-use super::ids::MapVersion;
+use super::ids::{LogId, MapVersion};
 use super::limits::{INDEX_FIELD_BYTES, INDEX_FIELD_DEPTH};
 use super::policy::check_long_name;
 
 /// Names the entries of an index on disk. It has the version of the cluster map that created the index, so it is never used again.
 ///
 /// One map can create all indexes of a table. Their ids lie in the upper half of the numbers, with [`IndexId::SLOTS`] for each version.
+/// The quarter below them is for the hidden indexes of histories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct IndexId(pub u64);
 
 impl IndexId {
     pub const SLOTS: u64 = 32;
     const FIRST_OF_TABLES: u64 = 1 << 63;
+    const FIRST_HIDDEN: u64 = 1 << 62;
+    pub const HIDDEN: RangeInclusive<IndexId> =
+        IndexId(IndexId::FIRST_HIDDEN)..=IndexId(IndexId::FIRST_OF_TABLES - 1);
 
     /// The id of an index that belongs to no table.
     pub fn of(created: MapVersion) -> IndexId {
@@ -31,11 +35,21 @@ impl IndexId {
         IndexId(created.0.saturating_mul(IndexId::SLOTS).saturating_add(IndexId::FIRST_OF_TABLES + slot))
     }
 
+    /// The id of the hidden index that comes with a log.
+    pub fn of_log(log: LogId) -> IndexId {
+        IndexId(IndexId::FIRST_HIDDEN.saturating_add(log.0))
+    }
+
+    pub fn is_hidden(self) -> bool {
+        IndexId::HIDDEN.contains(&self)
+    }
+
     /// The ids that only maps after `version` can give.
-    pub fn after(version: MapVersion) -> [RangeInclusive<IndexId>; 2] {
+    pub fn after(version: MapVersion) -> [RangeInclusive<IndexId>; 3] {
         let next = MapVersion(version.0.saturating_add(1));
         [
-            IndexId::of(next)..=IndexId(IndexId::FIRST_OF_TABLES - 1),
+            IndexId::of(next)..=IndexId(IndexId::FIRST_HIDDEN - 1),
+            IndexId::of_log(LogId(next.0))..=IndexId(IndexId::FIRST_OF_TABLES - 1),
             IndexId::of_table(next, 0)..=IndexId(u64::MAX),
         ]
     }

@@ -53,7 +53,7 @@ impl Indexer {
             let map = self.map.borrow_and_update().clone();
             if std::mem::replace(&mut known, map.version) != map.version && map.level.brings().indexes {
                 swept = Some(Vec::new());
-                let ids = map.modes.all_indexes().map(|(_, id, _)| id);
+                let ids = map.kept_indexes().into_iter().map(|(_, id)| id);
                 builds = ids.map(|id| (id, builds.remove(&id).unwrap_or_default())).collect();
                 self.publish(&builds, map.partitions.count());
             }
@@ -102,7 +102,7 @@ impl Indexer {
     ) -> Vec<Result<bool, Cause>> {
         let mut steps = Vec::new();
         let mut has_changed = false;
-        for (keyspace, id, _) in map.modes.all_indexes() {
+        for (keyspace, id) in map.kept_indexes() {
             let known = builds.entry(id).or_default();
             if known.partitions < map.partitions.count() || !known.problem.is_empty() || Some(id) == reread {
                 let (partitions, step) = self.build(map, keyspace, id).await;

@@ -298,8 +298,7 @@ impl CopierParts {
             // A drop costs several syncs, which is more than one batch of deletes.
             let is_small = found.as_ref().is_ok_and(|found| found.next.is_none());
             // An index must see each record go. Only if they can't be read are its entries left behind.
-            let is_indexed =
-                committer.with_copies(|copies| copies.map().modes.indexes.contains_key(&tree.keyspace));
+            let is_indexed = committer.with_copies(|copies| copies.map().modes.is_indexed(tree.keyspace));
             if !is_small
                 && (!is_indexed || found.is_err())
                 && std::mem::take(&mut may_drop)

@@ -1,14 +1,14 @@
 //! Runs queries: carries out what the machine of `src/quorum/query.rs` asks for, and lists this node's entries for any coordinator.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 
 use super::Coordinator;
 use super::cas::majority;
@@ -17,16 +17,17 @@ use crate::api::GetRequest;
 use crate::api::guard::{Permit, Permitted};
 use crate::api::index::{QueryPage, QueryRequest};
 use crate::machine::Machine;
-use crate::quorum::query::{Effect, Event, Found, Listing, Need, Plan, Query};
+use crate::quorum::query::{Effect, Event, Found, Listing, Listings, Need, Plan, Query, Shortfall};
 use crate::replica::index::ListEntries;
 use crate::replica::live_entries::LiveEntries;
+use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::owners::BasedOn;
 use crate::storage::span::successor;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::hash;
-use crate::types::ids::{MapVersion, NodeId, TreeId};
+use crate::types::ids::{MapVersion, NodeId, PartitionId, TreeId};
 use crate::types::index::{Index, IndexId};
 use crate::types::key::Key;
 use crate::types::limits::{QUERY_CHECKING, QUERY_GETS, SCAN_PAGE_ITEMS};
@@ -104,6 +105,14 @@ pub fn based_on<Q>(map: MapVersion, request: Q) -> BasedOn<Q> {
     BasedOn { owners: OwnersVersion { epoch: map, last_added: map }, request }
 }
 
+/// Adds to a failure what only the cluster map knows.
+fn with_names(mut failure: Failure, map: &ClusterMap) -> Failure {
+    for refusal in &mut failure.refusals {
+        refusal.name = map.name_of(refusal.node);
+    }
+    Failure { layout_version: map.layout.version, ..failure }
+}
+
 impl Coordinator {
     /// Returns the next page of a query. If other nodes have a newer map, it begins again with that.
     pub async fn query_page(
@@ -140,9 +149,12 @@ impl Coordinator {
             let row_bytes = self.admission.usual_get();
             let plan =
                 Plan { index: index.clone(), bounds, range, reverse, limit, row_bytes, map, needs, reply_at };
-            let list = |node| self.list_on(node, map, entries.clone(), deadline);
+            let list = |node| {
+                self.list_on(node, map, entries.clone(), deadline)
+                    .map(move |answer| Event::Listed(node, answer))
+            };
             let get = |key| self.get_candidate(&request, permit, key, deadline);
-            let (ahead, mut failure) = match self.drive(Query::new(plan), list, get).await {
+            let (ahead, failure) = match self.drive(Query::new(plan), list, get).await {
                 Ok(QueryPage { rows, cursor }) => {
                     self.metrics.indexes.rows.inc_by(rows.len() as u64);
                     return Ok(QueryPage {
@@ -163,10 +175,7 @@ impl Coordinator {
                     continue;
                 }
             }
-            for refusal in &mut failure.refusals {
-                refusal.name = route.map.name_of(refusal.node);
-            }
-            return Err(Failure { layout_version: route.map.layout.version, ..failure });
+            return Err(with_names(failure, &route.map));
         }
     }
 
@@ -204,15 +213,50 @@ impl Coordinator {
         }
     }
 
-    async fn list_on(&self, node: NodeId, map: MapVersion, request: ListEntries, deadline: Mono) -> Event {
+    /// Lists a range of the route's keyspace at a majority of each of these partitions, as [`Listings::unite`] does.
+    pub async fn list_at_majorities(
+        &self,
+        route: &Route,
+        partitions: &RangeInclusive<PartitionId>,
+        request: &ListEntries,
+        deadline: Mono,
+    ) -> Result<(BTreeSet<Vec<u8>>, Option<Vec<u8>>), Shortfall> {
+        let map = route.map.version;
+        let needs = self.known_needs.of_keyspace(route, Some(Level::Quorum));
+        let needs = needs.map_err(|invalid| Shortfall { ahead: None, failure: invalid.into() })?;
+        let needs = needs.iter().filter_map(|need| need.within(partitions)).collect();
+        let subject = format!("the index of keyspace {:?} for its history", route.keyspace.name);
+        let mut listings = Listings::new(subject, map, needs);
+        let mut asked = FuturesUnordered::new();
+        for node in listings.awaited() {
+            asked.push(async move { (node, self.list_on(node, map, request.clone(), deadline).await) });
+        }
+        loop {
+            let (node, answer) = asked.next().await.expect("the last answer decides each need");
+            match listings.add(node, answer) {
+                None => {}
+                Some(Ok(())) => return Ok(listings.unite(request.reverse)),
+                Some(Err(Shortfall { ahead, failure })) => {
+                    return Err(Shortfall { ahead, failure: with_names(failure, &route.map) });
+                }
+            }
+        }
+    }
+
+    async fn list_on(
+        &self,
+        node: NodeId,
+        map: MapVersion,
+        request: ListEntries,
+        deadline: Mono,
+    ) -> Result<Listing, String> {
         let within = self.left(deadline);
-        let answer = match node == self.me {
+        match node == self.me {
             true => self.list_entries(request, within).await,
             false => {
                 self.links.ask(node, based_on(map, request), within).await.map_err(|error| error.to_string())
             }
-        };
-        Event::Listed(node, answer)
+        }
     }
 
     async fn get_candidate(
@@ -260,16 +304,19 @@ impl Coordinator {
             };
             loop {
                 let map = look();
-                let known = map.keyspace_by_id(keyspace).zip(map.modes.index_by_id(keyspace, request.id));
-                let (known, index) = known.ok_or("its cluster map does not have the index")?;
-                let live = LiveEntries {
-                    partitions: map.partitions,
-                    keyspace: &known.name,
-                    index,
-                    now,
-                    spans: committer.dead_spans(),
+                let partitions = map.partitions;
+                let listed = match (map.keyspace_by_id(keyspace), map.modes.index_by_id(keyspace, request.id))
+                {
+                    (Some(known), Some(index)) => {
+                        let spans = committer.dead_spans();
+                        let live = LiveEntries { partitions, keyspace: &known.name, index, now, spans };
+                        live.list(storage, &request, &|| clock.mono() >= send_at)
+                    }
+                    (Some(_), None) if map.modes.hidden_index(keyspace) == Some(request.id) => {
+                        committer.unfiled().list(storage, partitions, &request)
+                    }
+                    _ => return Err("its cluster map does not have the index".to_owned()),
                 };
-                let listed = live.list(storage, &request, &|| clock.mono() >= send_at);
                 // Under a newer map the node may have deleted entries while it read.
                 if look().version == map.version {
                     let (entries, more) = listed.map_err(|why| why.to_string())?;

@@ -87,7 +87,7 @@ impl Writer {
         let replaced = self.storage.defer_peek(storage_key)?;
         let (_, keyspace) = schema::split_range(storage_key)?;
         // An index reads the old record anyway. A record that waits to be healed must not be replaced.
-        if self.map.borrow().modes.indexes.contains_key(&keyspace)
+        if self.map.borrow().modes.is_indexed(keyspace)
             || self.suspects.lock().contains(storage_key)
             || attempt::lock(&self.quarantine).ok()?.waiting().contains(storage_key)
             || !attempt::lock(&self.forest).ok()?.may_owe(storage_key)

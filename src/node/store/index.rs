@@ -4,11 +4,15 @@
 //! know of indexes. The map of the partition copies decides which indexes there are, because the commit thread follows
 //! it in the order of its jobs.
 
+use std::sync::Arc;
+
 use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, load_cause};
 use crate::replica::index::{self, BuildStep, Changes, Progress};
+use crate::replica::unfiled::UnfiledEntries;
 use crate::ring::layout::ClusterMap;
+use crate::ring::modes::Modes;
 use crate::storage::{Batch, Write, schema};
 use crate::types::error::Cause;
 
@@ -16,6 +20,11 @@ impl Committer {
     /// Stores the entries of some or all records of the step, with the new progress.
     pub async fn build_index(&self, step: BuildStep) -> Result<(), Cause> {
         self.ask(|done| Job::Build(step, done)).await
+    }
+
+    /// Lists the hidden indexes.
+    pub fn unfiled(&self) -> &UnfiledEntries {
+        &self.writer().unfiled
     }
 }
 
@@ -32,7 +41,8 @@ impl Writer {
 
     fn index_changes(&self, batch: &Batch) -> Option<Changes> {
         batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
-        let modes = Some(&self.copies.lock().map().modes).filter(|modes| !modes.indexes.is_empty())?.clone();
+        let has_indexes = |modes: &&Arc<Modes>| !modes.indexes.is_empty() || !modes.histories.logs.is_empty();
+        let modes = Some(&self.copies.lock().map().modes).filter(has_indexes)?.clone();
         Some(index::changes(&*self.storage, &modes, batch))
     }
 
@@ -40,20 +50,23 @@ impl Writer {
     /// entries when they are written. The marks must follow that map in its batch, because a crash may keep only the first writes.
     pub(super) fn ready_indexes(&self, next: &ClusterMap) -> Vec<Write> {
         let known = self.copies.lock().map().clone();
-        let mut new = Vec::from_iter(
-            next.modes.all_indexes().filter(|(keyspace, _, _)| known.keyspace_by_id(*keyspace).is_none()),
-        );
+        let mut new = next.kept_indexes();
+        new.retain(|(keyspace, _)| known.keyspace_by_id(*keyspace).is_none());
         if !new.is_empty() {
             let in_use = self.forest.lock().keyspaces_in_use();
-            new.retain(|(keyspace, _, _)| !in_use.contains(keyspace));
+            new.retain(|(keyspace, _)| !in_use.contains(keyspace));
         }
-        new.into_iter().map(|(_, id, _)| Progress::complete(next.partitions).write(id)).collect()
+        new.into_iter().map(|(_, id)| Progress::complete(next.partitions).write(id)).collect()
     }
 
     pub(super) fn build_index(&self, step: &BuildStep) -> Result<(), Cause> {
         let modes = self.copies.lock().map().modes.clone();
-        let Some(index) = modes.index_by_id(step.keyspace, step.id) else { return Ok(()) };
-        let changes = step.changes(&*self.storage, index).map_err(|error| load_cause(&error))?;
+        let changes = match modes.index_by_id(step.keyspace, step.id) {
+            Some(index) => step.changes(&*self.storage, index),
+            None if modes.hidden_index(step.keyspace) == Some(step.id) => step.hidden_changes(&*self.storage),
+            None => return Ok(()),
+        };
+        let changes = changes.map_err(|error| load_cause(&error))?;
         self.write(&Batch { writes: self.counted(changes) })
     }
 

@@ -34,7 +34,7 @@ use crate::version::record::{Change, Record};
 
 impl Writer {
     fn has_index(&self, page: &IncomingPage) -> bool {
-        self.copies.lock().map().modes.indexes.contains_key(&page.tree.keyspace)
+        self.copies.lock().map().modes.is_indexed(page.tree.keyspace)
     }
 
     /// Writes the file. `None` if the page is not worth one.

@@ -80,9 +80,8 @@ impl Prefetcher {
         let mut keys = Vec::new();
         let mut values = Values::default();
         let modes = writer.copies.lock().map().modes.clone();
-        let is_indexed = |key: &[u8]| {
-            schema::split_range(key).is_some_and(|(_, keyspace)| modes.indexes.contains_key(&keyspace))
-        };
+        let is_indexed =
+            |key: &[u8]| schema::split_range(key).is_some_and(|(_, keyspace)| modes.is_indexed(keyspace));
         let mut reading = Vec::with_capacity(jobs.len());
         for job in jobs {
             match new_records(job, &*self.view) {

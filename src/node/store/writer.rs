@@ -45,6 +45,7 @@ use crate::replica::request_memory::{self, RequestMemory};
 use crate::replica::stamp_cache::StampCache;
 use crate::replica::stamp_ceilings::StampCeilings;
 use crate::replica::stored::LoadError;
+use crate::replica::unfiled::UnfiledEntries;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, Write};
@@ -101,6 +102,7 @@ pub struct Writer {
     pub(super) stamps: Mutex<StampCache>,
     pub(super) ceilings: Mutex<StampCeilings>,
     pub(super) dead_spans: SharedSpans,
+    pub(super) unfiled: UnfiledEntries,
     pub(super) probations: Mutex<AllProbations>,
     /// Wakes the task that does what the partition copies want.
     pub(super) copies_due: Notify,
@@ -200,6 +202,7 @@ impl Writer {
             refill,
             ceilings: Mutex::new(StampCeilings::new(minter.clock().bound())),
             dead_spans: SharedSpans::default(),
+            unfiled: UnfiledEntries::default(),
             probations: Mutex::new(AllProbations::new(purge_times)),
             minter: Mutex::new(minter),
             forest: Mutex::new(forest),
@@ -290,17 +293,17 @@ impl Writer {
         let growth = self.read_requests().growth(&*self.storage, batch);
         let whole = indexed.as_ref().unwrap_or(batch);
         let keys = whole.writes.iter().map(Write::key).chain(renewed.iter().map(Vec::as_slice));
-        let written =
-            self.dead_spans.writing(keys, || self.storage.write(whole)).map_err(|error| match error {
-                StorageError::Full | StorageError::Unreadable(_) | StorageError::NotCached => {
-                    Cause::Storage(error.to_string())
-                }
-                StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
-                error => {
-                    self.fail(error.to_string());
-                    Cause::InDoubt(error.to_string())
-                }
-            });
+        let write = || self.unfiled.writing(whole, || self.storage.write(whole));
+        let written = self.dead_spans.writing(keys, write).map_err(|error| match error {
+            StorageError::Full | StorageError::Unreadable(_) | StorageError::NotCached => {
+                Cause::Storage(error.to_string())
+            }
+            StorageError::LongKey { .. } => Cause::Invalid(Invalid::new("key", error.to_string())),
+            error => {
+                self.fail(error.to_string());
+                Cause::InDoubt(error.to_string())
+            }
+        });
         if written.is_ok() {
             self.stamps.lock().note(batch);
             self.ceilings.lock().note(batch);
