@@ -49,4 +49,5 @@
 
 pub mod cut;
 pub mod page;
+pub mod rotation;
 pub mod search;

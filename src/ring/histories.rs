@@ -6,7 +6,7 @@
 //! `src/ring/history_uses.rs` changes the uses, and `src/ring/volumes.rs` the volumes.
 //!
 //! Invariants, which the decoder checks:
-//! 1. The volumes have consecutive numbers, up to the newest one. There are volumes exactly if there are logs.
+//! 1. The volumes have consecutive numbers, up to the newest one, which is not sealed. There are volumes exactly if there are logs.
 //! 2. A log is closed exactly if it has no use. One that is not closed is the newest log of an existing `cas` keyspace.
 //! 3. While a restore fills a keyspace, its log is not `Open`, because imports are no changes.
 //! 4. Only the last stream of a log can be open.
@@ -21,7 +21,7 @@ use super::layout::ClusterMap;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::error::Invalid;
-use crate::types::ids::{KeyspaceId, LogId, PartitionId};
+use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
 use crate::types::limits::{
     HISTORY_MAP_BYTES, HISTORY_SHARDS_MAX, HISTORY_WINDOW, HISTORY_WINDOW_MAX, HISTORY_WINDOW_MIN,
     VOLUMES_MAX,
@@ -40,6 +40,8 @@ pub struct Histories {
     pub volumes: BTreeMap<VolumeNumber, Volume>,
     /// The last number that was given. It outlives the volumes, so that an old sequence number never names a new change.
     pub newest_volume: VolumeNumber,
+    /// The last row of maps that differ only in the upkeep of histories: its first version, and its last one.
+    pub upkeep: Option<(MapVersion, MapVersion)>,
 }
 
 /// An internal keyspace with the pages that all logs have filed in a quarter of the window.
@@ -47,8 +49,10 @@ pub struct Histories {
 pub struct Volume {
     pub keyspace: KeyspaceId,
     pub created: WallMs,
-    /// When each open shard was found to have a page in a later volume. The volume's age counts from then.
-    pub sealed: Option<WallMs>,
+    /// Whether each open shard was found to have a page in a later volume.
+    pub is_sealed: bool,
+    /// At least this much time has passed since it was sealed, or else since it was created (`src/history/rotation.rs`).
+    pub age_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,6 +282,7 @@ impl ClusterMap {
         };
         *newest_volume <= VolumeNumber::LAST
             && logs.is_empty() == volumes.is_empty()
+            && volumes.get(newest_volume).is_none_or(|newest| !newest.is_sealed)
             && volumes.len() == self.keyspaces.iter().filter(|keyspace| keyspace.is_volume()).count()
             && !volumes.contains_key(&VolumeNumber(0))
             && volumes.iter().rev().zip((0..=newest_volume.0).rev()).all(is_sound)

@@ -43,6 +43,9 @@ pub struct History {
 impl History {
     /// Notes that the map `after` has taken the place of `before` on this node.
     pub fn note(&mut self, before: &ClusterMap, after: &ClusterMap) {
+        if after.is_still(before.version) {
+            return;
+        }
         let follows = before.version.0.checked_add(1) == Some(after.version.0);
         let mut members = before.layout.members.iter();
         let proposer = members.find(|member| follows && after.is_proposed_by(member.id));
@@ -140,6 +143,9 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     if before.access != after.access {
         found.push("users or settings of security were changed".to_owned());
     }
+    if before.modes.histories.window() != after.modes.histories.window() {
+        found.push("the window of histories was changed".to_owned());
+    }
     if before.level < after.level {
         found.push(format!("the cluster has reached level {}", after.level));
     }
@@ -174,6 +180,7 @@ fn keyspaces(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             map.modes.restoring.get(&of.id).cloned(),
             map.modes.indexes.get(&of.id).cloned(),
             map.modes.tables.get(&of.id).cloned(),
+            map.modes.histories.open_log(of.id).map(|(id, _)| id),
         )
     };
     let dropped = before.keyspaces.iter().filter(|known| after.keyspace_by_id(known.id).is_none());

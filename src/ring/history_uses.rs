@@ -101,7 +101,7 @@ impl ClusterMap {
         since: Stamp,
         wall: WallMs,
     ) -> Result<Option<ClusterMap>, Invalid> {
-        let mut next = self.next_version()?;
+        let mut next = self.next_for_upkeep()?;
         let Some(log) = next.histories_mut().logs.get_mut(&id) else { return Ok(None) };
         if log.state != LogState::Enabling || self.modes.restoring.contains_key(&log.keyspace) {
             return Ok(None);

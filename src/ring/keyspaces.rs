@@ -12,7 +12,7 @@
 //!    with the same name.
 //! 2. The id of a keyspace never changes and is never given again. A new keyspace gets the map's next id,
 //!    which only grows.
-//! 3. If the user named a map version, nothing is proposed on any other version.
+//! 3. If the user named a map version, nothing is proposed on any other version, unless only the upkeep of histories lies between.
 //! 4. If the number of replicas is about to change, an update of `r` or `w` also counts after that.
 //! 5. A proposal that may have been decided is not made a second time, unless the map shows that it was not
 //!    decided.
@@ -93,7 +93,7 @@ impl Edit {
     /// longer possible.
     pub fn next(&mut self, map: &ClusterMap) -> Result<Next, KeyspaceError> {
         if let Some(wanted) = self.if_version
-            && wanted != map.version
+            && !map.is_still(wanted)
         {
             let moved = KeyspaceError::Moved { wanted, now: map.version };
             return Err(if self.doubt.is_some() { KeyspaceError::InDoubt } else { moved });
@@ -137,7 +137,7 @@ impl Edit {
 
     /// Finds the keyspace that the change is about (invariant 1). `None` if it was dropped in the meantime.
     fn meant(&mut self, map: &ClusterMap, name: &str) -> Result<Option<Keyspace>, KeyspaceError> {
-        match (&self.target, map.keyspace(name)) {
+        match (&self.target, map.keyspace(name).filter(|found| !found.is_internal())) {
             (None, None) => Err(KeyspaceError::Unknown(name.to_owned())),
             (None, Some(found)) => {
                 self.target = Some(found.clone());

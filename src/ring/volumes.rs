@@ -4,20 +4,36 @@
 //! page. So a log that needs more than the newest volume has begins in a new one, and the volumes follow changes of the cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::histories::{Log, LogState, Stream, Volume};
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::ledger::{USUAL_REPLICAS, planned};
 use super::transition::plans::Change;
 use super::transition::quorum::Quorum;
-use crate::types::ids::LogId;
+use crate::types::error::Invalid;
+use crate::types::ids::{LogId, MapVersion};
 use crate::types::log_position::VolumeNumber;
 use crate::types::policy::{Conflicts, Keyspace, volume_name};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
 
 /// For each log, the greatest stamp and the greatest time in its pages up to the end of a volume.
 pub type Filed = BTreeMap<LogId, (Stamp, WallMs)>;
+
+/// A change of the volumes that no user has asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Upkeep {
+    /// Each other step does this too.
+    NoteAges,
+    /// With the present time.
+    Add(WallMs),
+    /// Each open shard must have a page in a later volume.
+    Seal(VolumeNumber),
+    /// The logs and streams that end in it go too, and the other volumes go with the last log. The value must have each open log with
+    /// pages in that volume.
+    DropOldest(Filed),
+}
 
 impl ClusterMap {
     /// The keyspace of a volume. `None` if it was dropped, or is newer than this map.
@@ -25,41 +41,54 @@ impl ClusterMap {
         self.keyspace_by_id(self.modes.histories.volumes.get(&number)?.keyspace)
     }
 
-    /// The next map, which has one more volume.
-    pub fn with_volume(&self, now: WallMs) -> Result<ClusterMap, KeyspaceError> {
-        let mut next = self.next_version()?;
-        next.add_volume(self.new_volume_replicas(None), now)?;
+    /// The next map, after one step. `elapsed` is the time that has surely passed since this map's ages of the volumes were decided.
+    pub fn after_upkeep(&self, step: &Upkeep, elapsed: Duration) -> Result<ClusterMap, KeyspaceError> {
+        let mut next = self.next_for_upkeep()?;
+        for volume in next.histories_mut().volumes.values_mut() {
+            volume.age_ms = volume.age_ms.saturating_add(millis(elapsed));
+        }
+        match step {
+            Upkeep::NoteAges => {}
+            Upkeep::Add(now) => next.add_volume(self.new_volume_replicas(None), *now)?,
+            Upkeep::Seal(number) => {
+                if let Some(volume) = next.histories_mut().volumes.get_mut(number) {
+                    *volume = Volume { is_sealed: true, age_ms: 0, ..*volume };
+                }
+            }
+            Upkeep::DropOldest(filed) => next.drop_oldest_volume(filed),
+        }
         next.check_modes()?;
         Ok(next)
     }
 
-    /// The next map, which notes that each open shard has a page in a later volume than `number`.
-    pub fn with_sealed_volume(&self, number: VolumeNumber, now: WallMs) -> Result<ClusterMap, KeyspaceError> {
+    /// Whether this is the map with that version, apart from the upkeep of histories. Upkeep comes at any time, and must not make the plan
+    /// of an operator out of date.
+    pub fn is_still(&self, version: MapVersion) -> bool {
+        let is_within = |(first, last): (MapVersion, MapVersion)| {
+            last == self.version && (first..last).contains(&version)
+        };
+        version == self.version || self.modes.histories.upkeep.is_some_and(is_within)
+    }
+
+    /// Like [`ClusterMap::next_version`], for a change that [`ClusterMap::is_still`] ignores.
+    pub(super) fn next_for_upkeep(&self) -> Result<ClusterMap, Invalid> {
         let mut next = self.next_version()?;
-        if let Some(volume) = next.histories_mut().volumes.get_mut(&number) {
-            volume.sealed.get_or_insert(now);
-        }
+        let row = self.modes.histories.upkeep.filter(|(_, last)| *last == self.version);
+        next.histories_mut().upkeep = Some((row.map_or(self.version, |(first, _)| first), next.version));
         Ok(next)
     }
 
-    /// The next map, without the oldest volume, and without the logs and streams that end in it. The other volumes go with the last log.
-    /// `filed` must have each open log with pages in that volume.
-    pub fn without_oldest_volume(&self, filed: &Filed) -> Result<ClusterMap, KeyspaceError> {
-        let mut next = self.next_version()?;
-        let histories = next.histories_mut();
-        let mut dropped = Vec::new();
-        if let Some((number, volume)) = histories.volumes.pop_first() {
-            histories.logs.retain(|id, log| log.outlives(number, filed.get(id)));
-            dropped.push(volume);
-        }
+    fn drop_oldest_volume(&mut self, filed: &Filed) {
+        let histories = self.histories_mut();
+        let Some((number, oldest)) = histories.volumes.pop_first() else { return };
+        histories.logs.retain(|id, log| log.outlives(number, filed.get(id)));
+        let mut dropped = vec![oldest];
         if histories.logs.is_empty() {
             dropped.extend(std::mem::take(&mut histories.volumes).into_values());
         }
         for volume in dropped {
-            next.remove_keyspace(volume.keyspace);
+            self.remove_keyspace(volume.keyspace);
         }
-        next.check_modes()?;
-        Ok(next)
     }
 
     /// The volume in which a new log of `keyspace` begins. It is added to this map if the newest one won't do.
@@ -68,13 +97,41 @@ impl ClusterMap {
         keyspace: &Keyspace,
         now: WallMs,
     ) -> Result<VolumeNumber, KeyspaceError> {
-        let n = self.new_volume_replicas(Some(keyspace));
-        let change = self.plans.change.clone().unwrap_or_default();
+        let needed = self.final_replicas(keyspace);
         let newest = self.volume(self.modes.histories.newest_volume);
-        if newest.is_none_or(|volume| volume.n.max(planned(&change, volume)) < n.min(keyspace.n)) {
+        if newest.is_none_or(|volume| self.final_replicas(volume) < needed) {
+            let n = self.new_volume_replicas(Some(keyspace));
+            if n < needed {
+                let problem = format!(
+                    "of {:?} needs {needed} replicas, and can begin when the change of the ring has ended",
+                    keyspace.name
+                );
+                return Err(Invalid::new("history", problem).into());
+            }
             self.add_volume(n, now)?;
         }
         Ok(self.modes.histories.newest_volume)
+    }
+
+    /// Whether a keyspace has more replicas than the newest volume, as after an aborted change.
+    pub fn volume_lacks_replicas(&self) -> bool {
+        let newest = self.volume(self.modes.histories.newest_volume);
+        newest.is_some_and(|volume| self.final_replicas(volume) < self.needed_replicas())
+    }
+
+    /// Whether a new volume would get enough replicas. While the cluster grows, that may have to wait.
+    pub fn can_replicate_volume(&self) -> bool {
+        self.new_volume_replicas(None) >= self.needed_replicas()
+    }
+
+    fn needed_replicas(&self) -> u8 {
+        self.logged().map(|keyspace| self.final_replicas(keyspace)).max().unwrap_or(0)
+    }
+
+    /// Those of a keyspace when the change of the ring has ended, if one goes on.
+    fn final_replicas(&self, keyspace: &Keyspace) -> u8 {
+        let change = self.plans.change.as_ref().filter(|change| !change.is_aborted);
+        change.map_or(keyspace.n, |change| planned(change, keyspace))
     }
 
     fn add_volume(&mut self, n: u8, now: WallMs) -> Result<(), KeyspaceError> {
@@ -84,7 +141,7 @@ impl ClusterMap {
         let keyspace = self.next_keyspace;
         self.add_keyspace(spec)?;
         let histories = self.histories_mut();
-        histories.volumes.insert(number, Volume { keyspace, created: now, sealed: None });
+        histories.volumes.insert(number, Volume { keyspace, created: now, is_sealed: false, age_ms: 0 });
         histories.newest_volume = number;
         Ok(())
     }

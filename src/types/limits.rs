@@ -388,7 +388,7 @@ pub const HISTORY_SHARDS_MAX: u16 = 256;
 /// The most bytes that logs and streams take in the cluster map, which is always sent whole. That is room for about 4 000 streams.
 pub const HISTORY_MAP_BYTES: usize = 1 << 20;
 /// The most volumes. About six are usual. After the window was lengthened, the earlier ones stay for the new window too.
-pub const VOLUMES_MAX: usize = 32;
+pub const VOLUMES_MAX: usize = 48;
 
 /// The most indexes of a keyspace. Each one parses the old and the new value of a put.
 pub const INDEXES_OF_KEYSPACE: usize = 8;

@@ -198,7 +198,7 @@ impl NodeService {
     /// another reason, that is found out later.
     async fn check_room(&self, by: AsMonitor, if_version: Option<MapVersion>) -> Result<(), EditError> {
         let map = self.maps.current();
-        let (Ok(next), true) = (map.preview(), if_version.is_none_or(|wanted| wanted == map.version)) else {
+        let (Ok(next), true) = (map.preview(), if_version.is_none_or(|wanted| map.is_still(wanted))) else {
             return Ok(());
         };
         let observed = self.observed(by, &map).await;

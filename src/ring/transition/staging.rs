@@ -78,7 +78,7 @@ impl From<BadMap> for EditError {
 
 impl ClusterMap {
     /// The next map to propose for an edit; `None` if the map is already as the edit wants it. If `if_version` is given,
-    /// the edit fails unless the map has that version.
+    /// the edit fails unless the map [is still](ClusterMap::is_still) that one.
     pub fn edited(
         &self,
         edit: &ClusterEdit,
@@ -90,7 +90,7 @@ impl ClusterMap {
         {
             return Ok(None);
         }
-        if let Some(wanted) = if_version.filter(|wanted| *wanted != self.version) {
+        if let Some(wanted) = if_version.filter(|wanted| !self.is_still(*wanted)) {
             return Err(EditError::Moved { wanted, now: self.version });
         }
         let mut next = self.next_version()?;
