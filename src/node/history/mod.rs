@@ -1,8 +1,11 @@
 //! Runs the histories of keyspaces. `src/history/mod.rs` has the protocol, and the numbers of its rules.
 //!
 //! - [`pages`] reads, finds and writes the pages in the volumes.
+//! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
 
+pub mod enabling;
 pub mod pages;
+pub mod volumes;
 
 use std::sync::Arc;
 
@@ -25,6 +28,7 @@ impl History {
 
     /// Starts all jobs. They begin to work when the other nodes have admitted this one.
     pub fn start(self: &Arc<Self>, tasks: &Tasks, admitted: &watch::Receiver<bool>) {
-        let _ = (tasks, admitted);
+        tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
+        tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
     }
 }

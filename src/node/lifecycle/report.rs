@@ -94,7 +94,9 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         // Both take longer with each keyspace, so an idle node does not repeat them.
         if known.replace(map.clone()).is_none_or(|known| !Arc::ptr_eq(&known, &map)) {
             map_digest = map.digest();
-            metrics.keyspaces.set_names(map.keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
+            // Each volume of the histories has a new name, and would leave its own series behind.
+            let lasting = map.keyspaces.iter().filter(|keyspace| !keyspace.is_volume());
+            metrics.keyspaces.set_names(lasting.map(|keyspace| keyspace.name.as_str()));
         }
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         ask_full_disks(coordinator, &map);

@@ -225,7 +225,8 @@ impl Census {
                 holdings.insert(*id, Holding { partitions: count.homes.len() as u32, size });
             }
         }
-        let named = map.keyspaces.iter().filter_map(|of| Some((of.name.clone(), holdings.get(&of.id)?.size)));
+        let lasting = map.keyspaces.iter().filter(|of| !of.is_volume());
+        let named = lasting.filter_map(|of| Some((of.name.clone(), holdings.get(&of.id)?.size)));
         self.metrics.keyspaces.set_sizes(named.collect());
         let indexed = samples.iter().filter(|(_, taken)| taken.sample.table.is_some());
         self.samples.send_replace(indexed.map(|(id, taken)| (*id, taken.sample.clone())).collect());

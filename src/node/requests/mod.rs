@@ -17,6 +17,7 @@
 //! - [`cas`] runs the requests of `cas` keyspaces, whose writes use none of the above.
 //! - [`transaction`] changes or reads several keys of such keyspaces atomically.
 //! - [`feed`] serves watchers, backups and restores.
+//! - [`unify`] makes all copies of a `cas` keyspace agree before its history begins.
 //! - [`query`] finds keys through an index.
 //! - [`batch`] runs many requests that came in one message.
 //! - [`tracked`] counts each request when it ends.
@@ -61,6 +62,7 @@ pub mod tracked;
 mod transaction;
 pub mod turns;
 pub mod unhide;
+pub mod unify;
 pub mod unoffered;
 pub mod write;
 
