@@ -1,31 +1,14 @@
 //! Restores keyspaces from their histories, as they were at one moment. `src/history/cut.rs` says how.
 
-use std::sync::Arc;
-
 use super::Guarded;
 use super::guard::{AsAdmin, AsMonitor};
-use crate::dynamodb::table::Table;
 use crate::net::transport::BoxFuture;
-use crate::types::error::{Failure, Invalid};
+use crate::ring::layout::ClusterMap;
+pub use crate::ring::new_restore::{RestoreError, RestoreOf, RestoreRequest};
+use crate::ring::restores::Part;
+use crate::types::error::Failure;
+use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::time::WallMs;
-
-/// All keyspaces are restored to the same moment, so a transaction across them stays whole.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoreRequest {
-    /// `None` means now, with all that was acknowledged before the request.
-    pub at: Option<WallMs>,
-    pub keyspaces: Vec<RestoreOf>,
-}
-
-/// One keyspace of a restore.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoreOf {
-    pub source: String,
-    /// The restore creates this keyspace.
-    pub target: String,
-    /// The target's schema. `None` means that of the source, with a new id and without deletion protection.
-    pub table: Option<Arc<Table>>,
-}
 
 /// A restore whose targets are still closed. The cluster forgets a restore when it opens them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,28 +29,26 @@ pub struct RestoreView {
     pub problem: Option<String>,
 }
 
-/// Why a restore did not begin. Nothing was created, unless the error is [`RestoreError::Failed`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RestoreError {
-    #[error(
-        "at: is {}, but {keyspace:?} can be restored to a time from {} to {}",
-        at.utc(), earliest.utc(), latest.utc()
-    )]
-    Outside { keyspace: String, at: WallMs, earliest: WallMs, latest: WallMs },
-    /// It also counts as none while it is still being switched on.
-    #[error("keyspace: {0:?} has no history, or it is not switched on completely yet")]
-    NoHistory(String),
-    #[error("keyspace: there is a keyspace {0:?} already, and a restore never overwrites one")]
-    Exists(String),
-    /// The target is being filled by another restore.
-    #[error("keyspace: {target:?} is already being restored, to {}", at.utc())]
-    Running { target: String, at: WallMs },
-    #[error("keyspace: there is no keyspace {0:?}")]
-    Unknown(String),
-    #[error(transparent)]
-    Invalid(#[from] Invalid),
-    #[error(transparent)]
-    Failed(#[from] Failure),
+impl RestoreView {
+    /// `None` if the map has no such restore.
+    pub fn of(map: &ClusterMap, id: MapVersion) -> Option<RestoreView> {
+        let restore = map.modes.restores.get(&id)?;
+        let names = |(target, part): (&KeyspaceId, &Part)| {
+            Some((part.source.clone(), map.keyspace_by_id(*target)?.name.clone()))
+        };
+        let sum = |of: fn(&Part) -> u64| restore.parts.values().map(of).sum::<u64>();
+        Some(RestoreView {
+            id: id.0,
+            at: restore.at,
+            began: restore.began,
+            keyspaces: restore.parts.iter().filter_map(names).collect(),
+            partitions: u64::from(map.partitions.count()) * restore.parts.len() as u64,
+            copied_partitions: sum(|part| part.copied_partitions.into()),
+            copied_items: sum(|part| part.copied_items),
+            read_changes: sum(|part| part.read_changes),
+            problem: map.restore_problem(restore),
+        })
+    }
 }
 
 /// Begins restores, which the nodes then carry out by themselves.

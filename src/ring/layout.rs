@@ -311,7 +311,8 @@ impl ClusterMap {
 
     pub(super) fn check_modes(&self) -> Result<(), Invalid> {
         self.modes.check(self.level, self.version, &self.keyspaces)?;
-        self.check_histories()
+        self.check_histories()?;
+        self.check_restores()
     }
 
     /// Refuses a keyspace that nodes of an older release could not read.

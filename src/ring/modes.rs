@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::histories::Histories;
 use super::history_uses::HistoryUpdate;
 use super::release::{Feature, ReleaseLevel};
+use super::restores::{Restores, forget_target};
 use super::sites::{self, SiteChange, Sites};
 use super::tables;
 use crate::canary::{self, Canary};
@@ -40,6 +41,9 @@ pub struct Modes {
     /// The encoded map has them in a section of their own.
     #[serde(skip)]
     pub histories: Histories,
+    /// The restores from histories, which have a section too.
+    #[serde(skip)]
+    pub restores: Restores,
 }
 
 /// A change of one keyspace's indexes.
@@ -93,13 +97,14 @@ impl Modes {
 
     /// Removes all modes of a keyspace that is dropped.
     pub(super) fn forget(&mut self, keyspace: KeyspaceId) {
-        let Modes { feeds, restoring, indexes, sites, tables, histories } = self;
+        let Modes { feeds, restoring, indexes, sites, tables, histories, restores } = self;
         feeds.remove(&keyspace);
         restoring.remove(&keyspace);
         indexes.remove(&keyspace);
         sites.remove(&keyspace);
         tables.remove(&keyspace);
         histories.close_log_of(keyspace);
+        forget_target(restores, keyspace);
     }
 
     /// Adds the tables of an encoded map, after its indexes.
@@ -181,8 +186,11 @@ impl Modes {
         if !self.restoring.contains_key(&keyspace.id) {
             return Ok(());
         }
-        let problem =
-            "is closed until its restore is complete; if `quoral backup restore` was stopped, run it again";
+        let problem = if self.restores.values().any(|restore| restore.parts.contains_key(&keyspace.id)) {
+            "is closed until its restore is complete; `quoral history restore` without a keyspace shows how far that is"
+        } else {
+            "is closed until its restore is complete; if `quoral backup restore` was stopped, run it again"
+        };
         Err(Invalid::new("keyspace", format!("{:?} {problem}", keyspace.name)))
     }
 

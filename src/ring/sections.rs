@@ -37,6 +37,7 @@ const SIGNING_KEYS: u8 = 9;
 /// The tables whose schemas only JSON can hold. They are not in [`TABLES`].
 const EXTENDED_TABLES: u8 = 10;
 const HISTORIES: u8 = 11;
+const RESTORES: u8 = 12;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -56,7 +57,7 @@ impl Sections {
 
 /// Appends the body of a map to `head`.
 pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8>> {
-    let Modes { feeds, restoring, indexes, sites, tables, histories } = &*map.modes;
+    let Modes { feeds, restoring, indexes, sites, tables, histories, restores } = &*map.modes;
     let mut sections = Sections([(BASE, postcard::to_stdvec(map)?.into())].into());
     if let Some(change) = &map.plans.change {
         sections.put(FORMER, &change.former)?;
@@ -73,6 +74,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(TABLES, &plain)?;
     sections.put(SIGNING_KEYS, &map.access.signing_keys)?;
     sections.put(HISTORIES, histories)?;
+    sections.put(RESTORES, restores)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -93,6 +95,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         sites: sections.get(SITES)?,
         tables: BTreeMap::new(),
         histories: sections.get(HISTORIES)?,
+        restores: sections.get(RESTORES)?,
     };
     let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
     for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {

@@ -7,6 +7,7 @@ mod cas;
 mod dead_rows;
 mod purge;
 mod relations;
+mod restore;
 mod trends;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use std::time::Duration;
 pub use self::cas::*;
 pub use self::dead_rows::*;
 pub use self::purge::*;
+pub use self::restore::*;
 pub use self::trends::*;
 
 /// Longest partition key, in bytes. A storage key is escaped and therefore up to twice as long; this limit
