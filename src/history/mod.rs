@@ -48,6 +48,9 @@
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.
 
 pub mod cut;
+pub mod filer;
+pub mod lanes;
 pub mod page;
 pub mod rotation;
 pub mod search;
+pub mod waiters;

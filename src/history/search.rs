@@ -63,7 +63,7 @@ impl Search {
     pub fn wanted(&self) -> Option<PageId> {
         let low = self.low.page;
         let number = match self.high {
-            Some(high) if high <= low => return None,
+            Some(high) if high == low => return None,
             _ if self.top_volume > low.volume => return Some(PageId::first_of(self.top_volume)),
             Some(high) if high.volume == low.volume => low.number.midpoint(high.number),
             Some(_) | None => low.number.saturating_add(self.stride),
@@ -79,6 +79,8 @@ impl Search {
                 let stays_in_volume = next.volume == self.low.page.volume;
                 self.stride =
                     if stays_in_volume { self.stride.saturating_mul(2).saturating_add(1) } else { 0 };
+                // After a seal, an absent page of the same volume says nothing about the next volume.
+                self.high = self.high.filter(|high| *high >= next);
                 self.low = Place { page: next, before: Some((id, page)) };
             }
             None => {

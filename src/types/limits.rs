@@ -5,6 +5,7 @@
 
 mod cas;
 mod dead_rows;
+mod filing;
 mod purge;
 mod relations;
 mod restore;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 pub use self::cas::*;
 pub use self::dead_rows::*;
+pub use self::filing::*;
 pub use self::purge::*;
 pub use self::restore::*;
 pub use self::trends::*;
