@@ -144,7 +144,9 @@ impl History {
         if progress.partition == map.partitions.count() {
             let now = clock.wall();
             let since = progress.greatest_stamp.max(Stamp::at(now));
-            return maps.change(links, |map, _| map.with_open_log(id, since, now).map_err(Failure::from)).await;
+            return maps
+                .change(links, |map, _| map.with_open_log(id, since, now).map_err(Failure::from))
+                .await;
         }
         if map.plans.change.is_some() {
             return Err(waiting("the ring is being changed".into()));
@@ -154,7 +156,8 @@ impl History {
             progress.fenced = Some(map.layout.version);
             return Ok(());
         }
-        let route = Route::of_key(map.clone(), log.keyspace, &[]).expect("the map has the keyspace of an open log");
+        let route =
+            Route::of_key(map.clone(), log.keyspace, &[]).expect("the map has the keyspace of an open log");
         // The number is below the count of partitions, so it fits.
         let route = route.in_partition(PartitionId(progress.partition as u16));
         let deadline = clock.mono() + TIMEOUT_DEFAULT;

@@ -1,16 +1,23 @@
 //! Runs the histories of keyspaces. `src/history/mod.rs` has the protocol, and the numbers of its rules.
 //!
 //! - [`pages`] reads, finds and writes the pages in the volumes.
+//! - [`reports`] brings keys to the filer of their shard, by [`orders`] if that is on this node.
+//! - [`filers`] runs the filers, which read and trim [`outboxes`].
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
 
 pub mod enabling;
+pub mod filers;
+pub mod orders;
+pub mod outboxes;
 pub mod pages;
+pub mod reports;
 pub mod volumes;
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use self::orders::Orders;
 use crate::node::consensus::Consensus;
 use crate::node::host::tasks::Tasks;
 use crate::node::requests::Coordinator;
@@ -19,15 +26,18 @@ use crate::node::requests::Coordinator;
 pub struct History {
     pub coordinator: Arc<Coordinator>,
     pub consensus: Arc<Consensus>,
+    orders: Orders,
 }
 
 impl History {
     pub fn new(coordinator: Arc<Coordinator>) -> Arc<History> {
-        Arc::new(History { consensus: coordinator.consensus.clone(), coordinator })
+        Arc::new(History { consensus: coordinator.consensus.clone(), coordinator, orders: Orders::default() })
     }
 
     /// Starts all jobs. They begin to work when the other nodes have admitted this one.
     pub fn start(self: &Arc<Self>, tasks: &Tasks, admitted: &watch::Receiver<bool>) {
+        tasks.spawn("history filers", self.clone().run_filers(admitted.clone()));
+        tasks.spawn("history reports", self.clone().send_reports());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
     }

@@ -88,7 +88,8 @@ impl History {
                 continue;
             }
             for shard in log.all_shards() {
-                let Some(page) = self.read_page(id, shard, behind, clock.mono() + TIMEOUT_DEFAULT).await? else {
+                let Some(page) = self.read_page(id, shard, behind, clock.mono() + TIMEOUT_DEFAULT).await?
+                else {
                     let problem = format!("shard {shard} of the history of {:?} is not sealed", log.name);
                     return Err(Failure::with_text(Cause::Unavailable, problem));
                 };

@@ -266,7 +266,7 @@ impl Coordinator {
     }
 
     /// Reads a key from a majority, and counts their replies. The register may have a hold and an outbox. It is `None` if the key's coordinator must be asked.
-    pub(super) async fn read_majority(
+    pub async fn read_majority(
         self: &Arc<Self>,
         route: &Route,
         key: &Key,

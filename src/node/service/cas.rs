@@ -1,4 +1,4 @@
-//! Answers the requests of other nodes about `cas` keyspaces, by passing them to `src/node/consensus`.
+//! Answers the requests of other nodes about `cas` keyspaces, by passing them to `src/node/consensus` or `src/node/history`.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,11 +10,13 @@ use crate::node::host::tasks::spawn_boxed;
 use crate::replica::promises::KeyHash;
 use crate::ring::route::Route;
 use crate::rpc::messages::cas::{AskAcceptor, AskAnnexes, Fence, Propose};
+use crate::rpc::messages::filing::FileChanges;
 use crate::rpc::messages::{PeerRefusal, Reply};
 use crate::rpc::service::Sender;
 use crate::storage::schema::{self, StoredKey};
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
+use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::policy::Conflicts;
 use crate::version::cas::command::Command;
 
@@ -89,6 +91,12 @@ impl Peers {
             tracked.finish(&decision);
             reply.send(decision);
         });
+    }
+
+    pub(super) fn file_changes(&self, from: &Sender, request: FileChanges, reply: Reply<FileChanges>) {
+        let history = self.history.clone();
+        let deadline = self.coordinator.clock.mono() + from.patience().unwrap_or(TIMEOUT_DEFAULT);
+        spawn_boxed(async move { reply.send(history.file_here(request, deadline).await) });
     }
 
     pub(super) fn fence(&self, Fence(number): Fence, reply: Reply<Fence>) {

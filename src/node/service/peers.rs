@@ -281,6 +281,7 @@ impl Peers {
             }
             Asked::Propose(request, reply) => self.propose(from, *request, reply),
             Asked::Fence(request, reply) => self.fence(request, reply),
+            Asked::FileChanges(request, reply) => self.file_changes(from, request, reply),
             Asked::ListJournal(request, reply) => self.list_journal(request, reply),
             Asked::FetchListed(request, reply) => self.fetch_listed(from, request, reply),
             Asked::BackupMarks(marks, reply) => self.merge_backups(marks, reply),

@@ -3,6 +3,7 @@
 use super::cas::{AskAcceptor, AskAnnexes, AskRunner, Fence, Motion, Propose};
 use super::disk::AskDisk;
 use super::feed::{self, AskNotes, BackupMarks, FetchListed, ListJournal, SiteMarks};
+use super::filing::FileChanges;
 use super::forward::{self, Forward};
 use super::frames::{Framed, Read};
 use super::history::AskHistory;
@@ -57,6 +58,7 @@ pub enum Asked {
     Runner(AskRunner, Reply<AskRunner>),
     Propose(Box<Propose>, Reply<Propose>),
     Fence(Fence, Reply<Fence>),
+    FileChanges(FileChanges, Reply<FileChanges>),
     ListJournal(ListJournal, Reply<ListJournal>),
     FetchListed(FetchListed, Reply<FetchListed>),
     BackupMarks(BackupMarks, Reply<BackupMarks>),
@@ -176,10 +178,7 @@ impl Asked {
             operation::Kind::AskAnnexes(body) => {
                 accept(key().and_then(|key| AskAnnexes::read(keyspace, key, &body)), slot, Asked::Annexes)
             }
-            operation::Kind::FileChanges(_) => {
-                slot.refuse(PeerRefusal::bad_request("file_changes: is not served"));
-                None
-            }
+            operation::Kind::FileChanges(body) => accept(FileChanges::read(&body), slot, Asked::FileChanges),
             operation::Kind::AskRunner(body) => accept(AskRunner::read(&body), slot, Asked::Runner),
             operation::Kind::Propose(body) => {
                 let propose = key().and_then(|key| Propose::read(keyspace, key, &body));

@@ -188,8 +188,8 @@ pub struct Propose {
 impl Propose {
     pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &[u8]) -> Result<Propose, PeerRefusal> {
         let (command, timeout): (Command, Duration) = decode(body)?;
-        // A command has up to two values: the new one, and that of its condition.
-        let checked = Invalid::check_max("command", command.bytes(), 2 * VALUE_BYTES_MAX, "bytes");
+        // A command has up to two values: the new one, and that of its condition. A page of a history may have two values and an outbox.
+        let checked = Invalid::check_max("command", command.bytes(), 4 * VALUE_BYTES_MAX, "bytes");
         checked.map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         Ok(Propose { keyspace, key, command, timeout: timeout.min(TIMEOUT_MAX) })
     }

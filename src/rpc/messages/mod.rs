@@ -14,6 +14,7 @@
 //! - [`salvage`]: get back the records of a lost range.
 //! - [`tombstones`]: confirm and purge dead records.
 //! - [`forward`]: run the write of a client.
+//! - [`filing`]: tell the filer of a history which keys have changes.
 //! - [`disk`]: how much space the disk of a node has.
 //! - [`history`]: the requests of the last hour.
 //! - [`index`]: the entries of an index, and how far it is built.
@@ -25,6 +26,7 @@ pub mod asked;
 pub mod cas;
 pub mod disk;
 pub mod feed;
+pub mod filing;
 pub mod forward;
 pub mod frames;
 pub mod hello;
