@@ -36,6 +36,7 @@ pub use self::requests::{
     ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, Invocation, LeftOut, ScanEntry,
     ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
+use self::restore::RestoreHandler;
 use self::top::ClusterTop;
 use self::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use self::valid::Valid;
@@ -240,7 +241,7 @@ pub trait RedisHandler: KvHandler {
 }
 
 /// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.
-pub trait TableHandler: IndexHandler + HistoryHandler + ClusterHandler {
+pub trait TableHandler: IndexHandler + HistoryHandler + RestoreHandler + ClusterHandler {
     /// Asks the other members for a newer cluster map, and returns the newest one.
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
     /// The names of a table's indexes that too few nodes have built for a query.

@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::types::time::WallMs;
+
 /// One read capacity unit pays for items of this size.
 const READ_UNIT_BYTES: usize = 4 << 10;
 
@@ -90,6 +92,11 @@ impl CapacityDetail {
         }
         consumed
     }
+}
+
+/// A time as the API writes it.
+pub fn seconds(time: WallMs) -> f64 {
+    time.0 as f64 / 1_000.0
 }
 
 /// What Amazon would charge for reading items of this size.

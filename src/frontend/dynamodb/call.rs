@@ -11,6 +11,7 @@ use crate::api::guard::AsAdmin;
 use crate::api::{Invocation, TableHandler};
 use crate::dynamodb::table::Table;
 use crate::lua::threads;
+use crate::ring::histories::{Log, LogState, Stream};
 use crate::ring::layout::ClusterMap;
 use crate::security::login::Caller;
 use crate::types::ids::KeyspaceId;
@@ -65,6 +66,20 @@ impl KnownTable {
         self.map.modes.restoring.contains_key(&self.id)
     }
 
+    /// The log that takes the changes of the table.
+    pub fn log(&self) -> Option<&Log> {
+        self.map.modes.histories.open_log(self.id).map(|(_, log)| log)
+    }
+
+    pub fn open_stream(&self) -> Option<&Stream> {
+        self.log()?.open_stream()
+    }
+
+    /// Whether its history is still being switched on.
+    pub fn is_enabling(&self) -> bool {
+        self.log().is_some_and(|log| log.state == LogState::Enabling)
+    }
+
     pub fn find(map: &Arc<ClusterMap>, name: &str) -> Option<KnownTable> {
         let id = map.keyspace(name)?.id;
         Some(KnownTable {
@@ -79,6 +94,10 @@ impl KnownTable {
 impl Call {
     pub fn admin(&self) -> Result<AsAdmin, ApiError> {
         Ok(self.node.guard().admin(&self.caller, self.operation)?)
+    }
+
+    pub fn table_arn(&self, name: &str) -> String {
+        format!("arn:aws:dynamodb:{}:000000000000:table/{name}", self.region)
     }
 
     /// A map with all changes that were acknowledged before now. Calls that wait at the same time share one fetch.

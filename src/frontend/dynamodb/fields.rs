@@ -18,11 +18,12 @@ use crate::dynamodb::json::Flag;
 use crate::dynamodb::value::Item;
 use crate::types::limits::LONG_NAME_BYTES;
 use crate::types::policy::check_long_name;
+use crate::types::time::WallMs;
 
 /// The members of an object of parameters. No object of the API has a quarter as many.
 const PARAMETERS_MAX: usize = 128;
 /// Amazon's parameters for features that Quoral does not have. To ignore one would be to promise its effect.
-const LEFT_OUT: [&str; 9] = [
+const LEFT_OUT: [&str; 10] = [
     "DisassociationProtectionEnabled",
     "GlobalTableSettingsReplicationMode",
     "GlobalTableSourceArn",
@@ -30,12 +31,15 @@ const LEFT_OUT: [&str; 9] = [
     "MultiRegionConsistency",
     "ReplicaUpdates",
     "ResourcePolicy",
+    "VectorIndexOverride",
     "VectorIndexUpdates",
     "VectorIndexes",
 ];
 /// The shortest name of a table or an index.
 pub const NAME_BYTES_MIN: usize = 3;
 const ARN_BYTES: usize = 1_024;
+/// The end of the year 9999, in seconds since 1970.
+const TIME_MAX: i64 = 253_402_300_799;
 
 /// A value in a request.
 pub struct Field<'a> {
@@ -179,6 +183,13 @@ impl<'a> Field<'a> {
         let number = self.parse::<i64>().or_else(|_| self.parse::<f64>().map(|number| number as i64))?;
         self.check_range("value", number, range)?;
         Ok(number)
+    }
+
+    /// A time in seconds since 1970, with a fraction.
+    pub fn time(self) -> Result<WallMs, BadInput> {
+        let seconds: f64 = self.parse()?;
+        self.check_range("value", seconds.floor() as i64, 0..=TIME_MAX)?;
+        Ok(WallMs((seconds * 1_000.0).round() as u64))
     }
 
     /// The name of an index, or that of a table where no ARN is allowed.

@@ -3,7 +3,7 @@
 //! A request takes these steps:
 //! 1. `port` reads it, and `signature` finds out who has sent it.
 //! 2. [`operations`] parses the body without looking at the cluster. `fields` reads the JSON, and [`expression`] the expressions.
-//! 3. `items`, `search` or `tables` checks it against the schema of its table, and makes requests of `api`. So rights, admission,
+//! 3. `items`, `search`, `streams` or `tables` checks it against the schema of its table, and makes requests of `api`. So rights, admission,
 //!    metrics, `top` and the audit log are those of gRPC. [`partiql`] translates statements into these operations.
 //!
 //! Rules:
@@ -27,6 +27,7 @@ mod port;
 mod search;
 mod shape;
 mod signature;
+mod streams;
 mod tables;
 
 pub use self::cors::Origins;

@@ -12,17 +12,25 @@ use super::items::transact_write::TransactWrite;
 use super::items::write::WriteItem;
 use super::partiql::{BatchExecute, Execute, ExecuteTransaction};
 use super::search::Search;
+use super::streams::describe::DescribeStream;
+use super::streams::iterator::GetShardIterator;
+use super::streams::list::ListStreams;
+use super::streams::records::GetRecords;
 use super::tables::create::CreateTable;
 use super::tables::list::ListTables;
+use super::tables::recovery::{self, RecoveryChange};
+use super::tables::restore::RestoreTable;
 use super::tables::tags::{self, TagChange};
 use super::tables::time_to_live::{self, TtlChange};
 use super::tables::update::UpdateTable;
-use super::tables::{change, constant, description, recovery};
+use super::tables::{change, constant, description};
 use crate::dynamodb::error::{BadInput, echo};
 use crate::frontend::admission::Reads;
 use crate::net::transport::BoxFuture;
 
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
+/// Amazon serves Streams at another address, but signatures name the same service.
+const STREAMS_PREFIX: &str = "DynamoDBStreams_20120810.";
 
 type Running = BoxFuture<'static, Result<Answer, ApiError>>;
 type Read = fn(&mut Fields<'_>) -> Result<Request, BadInput>;
@@ -36,17 +44,23 @@ pub struct Request {
 
 pub struct Operation {
     pub name: &'static str,
+    /// What the header `X-Amz-Target` has before the name.
+    prefix: &'static str,
     /// Set if the operation only reads items.
     pub(super) reads: Option<Reads>,
     read: Read,
 }
 
 const fn operation(name: &'static str, read: Read) -> Operation {
-    Operation { name, reads: None, read }
+    Operation { name, prefix: TARGET_PREFIX, reads: None, read }
 }
 
 const fn reading(name: &'static str, reads: Reads, read: Read) -> Operation {
-    Operation { name, reads: Some(reads), read }
+    Operation { name, prefix: TARGET_PREFIX, reads: Some(reads), read }
+}
+
+const fn of_streams(operation: Operation) -> Operation {
+    Operation { prefix: STREAMS_PREFIX, ..operation }
 }
 
 /// Binds the parameters of a request to the function that runs it.
@@ -74,7 +88,7 @@ where
     Ok(Request { reads, ..request(parsed, run)? })
 }
 
-pub static OPERATIONS: [Operation; 27] = [
+pub static OPERATIONS: [Operation; 32] = [
     reading("GetItem", Reads::Get, |fields| request(GetItem::read(fields), GetItem::run)),
     operation("PutItem", |fields| request(WriteItem::put(fields), WriteItem::run)),
     operation("UpdateItem", |fields| request(WriteItem::update(fields), WriteItem::run)),
@@ -103,19 +117,25 @@ pub static OPERATIONS: [Operation; 27] = [
     operation("UntagResource", |fields| request(TagChange::untag(fields), TagChange::run)),
     operation("ListTagsOfResource", |fields| request(tags::listed(fields), tags::list)),
     operation("DescribeContinuousBackups", |fields| request(fields.table_name(), recovery::describe)),
-    operation("UpdateContinuousBackups", |fields| {
-        request(recovery::read_update(fields), recovery::switch_off)
-    }),
+    operation("UpdateContinuousBackups", |fields| request(RecoveryChange::read(fields), RecoveryChange::run)),
+    operation("RestoreTableToPointInTime", |fields| request(RestoreTable::read(fields), RestoreTable::run)),
     operation("DescribeLimits", |_| request(Ok(()), constant::limits)),
     operation("DescribeEndpoints", |_| request(Ok(()), constant::endpoints)),
+    of_streams(operation("ListStreams", |fields| request(ListStreams::read(fields), ListStreams::run))),
+    of_streams(operation("DescribeStream", |fields| {
+        request(DescribeStream::read(fields), DescribeStream::run)
+    })),
+    of_streams(operation("GetShardIterator", |fields| {
+        request(GetShardIterator::read(fields), GetShardIterator::run)
+    })),
+    of_streams(reading("GetRecords", Reads::Scan, |fields| {
+        request(GetRecords::read(fields), GetRecords::run)
+    })),
 ];
 
 /// What to use in place of the operations that are left out, by a word in their names. The first match counts.
 const ADVICE: [(&[&str], &str); 6] = [
-    (
-        &["Stream"],
-        "after `quoral keyspace update TABLE --feed`, `quoral watch --keyspace TABLE` shows the changes of a table",
-    ),
+    (&["Kinesis"], "give the table a StreamSpecification, and read it through DynamoDB Streams on this port"),
     (&["Backup", "Restore"], "use `quoral backup create` and `quoral backup restore`"),
     (&["Export", "Import"], "use `quoral dump` and `quoral load --dynamodb`"),
     (&["GlobalTable", "Replica"], "a table lives in one cluster, whose nodes may be in several zones"),
@@ -126,13 +146,13 @@ const ADVICE: [(&[&str], &str); 6] = [
 impl Operation {
     /// Finds the operation that the header `X-Amz-Target` names.
     pub fn of_target(target: &str) -> Result<&'static Operation, ApiError> {
-        let name = target.strip_prefix(TARGET_PREFIX);
-        if let Some(operation) = OPERATIONS.iter().find(|operation| Some(operation.name) == name) {
+        let is_named = |operation: &&Operation| target.strip_suffix(operation.name) == Some(operation.prefix);
+        if let Some(operation) = OPERATIONS.iter().find(is_named) {
             return Ok(operation);
         }
         let advice = ADVICE.iter().find(|(words, _)| words.iter().any(|word| target.contains(word)));
         let advice = advice.map_or("docs/dynamodb.md lists the operations", |(_, advice)| advice);
-        let name = echo(name.unwrap_or(target));
+        let name = echo(target.strip_prefix(TARGET_PREFIX).unwrap_or(target));
         Err(ErrorType::UnknownOperation
             .with(format!("Quoral does not support the operation {name:?}: {advice}")))
     }

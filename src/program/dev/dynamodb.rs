@@ -54,9 +54,12 @@ pub(super) fn instructions(at: SocketAddr, is_secure: bool) -> String {
         &["AWS_ACCESS_KEY_ID=dev AWS_SECRET_ACCESS_KEY=dev"]
     };
     let endpoint = format!("AWS_ENDPOINT_URL_DYNAMODB={scheme}://{at}");
+    let streams = format!("AWS_ENDPOINT_URL_DYNAMODB_STREAMS={scheme}://{at}");
     let mut text = "For DynamoDB clients:\n".to_owned();
     for variables in
-        [endpoint.as_str(), "AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1"].iter().chain(keys)
+        [endpoint.as_str(), streams.as_str(), "AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1"]
+            .iter()
+            .chain(keys)
     {
         text += &format!("  export {variables}\n");
     }

@@ -4,8 +4,12 @@
 //! is computed again. So two clients that change one table at the same time don't undo each other's work.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::description;
+use super::uses::{self, UseChange};
 use crate::api::ChangeKeyspaceError;
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::table::Table;
@@ -16,6 +20,8 @@ use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::modes::ModesUpdate;
 
 const ATTEMPTS: usize = 16;
+/// How long a request waits for a new history. That is enough for a small table, and many tests use one without waiting.
+const ENABLING_WITHIN: Duration = Duration::from_secs(3);
 const PROTECTED: &str = "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.";
 
 /// Makes the next schema from the present one. `None` deletes the table.
@@ -23,7 +29,12 @@ type Edit<'a> = &'a (dyn Fn(&Table) -> Result<Option<Table>, ApiError> + Sync);
 
 /// Returns the changed table, or a deleted one as it was. Nothing may fail after the change, because a client takes most errors to
 /// mean that nothing was applied.
-async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, ApiError> {
+async fn decide(
+    call: &Call,
+    name: &str,
+    uses: Option<UseChange>,
+    edit: Edit<'_>,
+) -> Result<KnownTable, ApiError> {
     // A caller without the right must not wait for the turn, or learn anything from an error of `edit`.
     call.admin()?;
     let _turn = call.turns.change.lock().await;
@@ -34,13 +45,26 @@ async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, A
             None if before.schema.is_protected && !before.is_restoring() => {
                 return Err(BadInput::new(PROTECTED).into());
             }
-            None => KeyspaceChange::Drop(name.to_owned()),
+            None => {
+                if before.open_stream().is_some() {
+                    uses::drain(call, &before).await?;
+                }
+                KeyspaceChange::Drop(name.to_owned())
+            }
             table => {
-                let modes = ModesUpdate { table, ..ModesUpdate::default() };
+                let history = match uses {
+                    Some(uses) => uses.prepare(call, &before).await?,
+                    None => None,
+                };
+                let modes = ModesUpdate { table, history, ..ModesUpdate::default() };
                 KeyspaceChange::Update(name.to_owned(), KeyspaceUpdate { modes, ..KeyspaceUpdate::default() })
             }
         };
-        let is_made = || call.node.map().modes.tables.get(&before.id) == after.as_ref();
+        let is_made = || {
+            let modes = call.node.map().modes.clone();
+            let log = modes.histories.open_log(before.id).map(|(_, log)| log);
+            modes.tables.get(&before.id) == after.as_ref() && uses.is_none_or(|uses| uses.is_made(log))
+        };
         match call.node.change_keyspace(call.admin()?, change, Some(before.map.version)).await {
             Ok(_) => {}
             Err(ChangeKeyspaceError::Conflict(_) | ChangeKeyspaceError::Unknown(_)) => continue,
@@ -56,9 +80,11 @@ async fn decide(call: &Call, name: &str, edit: Edit<'_>) -> Result<KnownTable, A
     Err(ErrorType::Throttling.with("Other changes of the cluster came first each time; nothing was changed"))
 }
 
+/// If it begins a history, it waits a moment until that is switched on.
 pub async fn update(
     call: &Call,
     name: &str,
+    uses: Option<UseChange>,
     edit: impl Fn(&mut Table) -> Result<(), ApiError> + Sync,
 ) -> Result<KnownTable, ApiError> {
     let edited = |table: &Table| {
@@ -67,11 +93,19 @@ pub async fn update(
         table.validate()?;
         Ok(Some(table))
     };
-    decide(call, name, &edited).await
+    let table = decide(call, name, uses, &edited).await?;
+    if uses.is_none() || !table.is_enabling() {
+        return Ok(table);
+    }
+    let mut maps = call.node.guard().map.clone();
+    let is_on = maps.wait_for(|map| KnownTable::find(map, name).is_none_or(|now| !now.is_enabling()));
+    let _ = timeout(ENABLING_WITHIN, is_on).await;
+    Ok(KnownTable { map: call.node.map(), ..table })
 }
 
-/// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background.
+/// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background. Its stream can
+/// still be read, and has each write that was acknowledged before.
 pub async fn delete(name: String, call: Call) -> Result<Answer, ApiError> {
-    let table = decide(&call, &name, &|_| Ok(None)).await?;
+    let table = decide(&call, &name, None, &|_| Ok(None)).await?;
     Ok(Answer::of("TableDescription", description::of_deleted(&call, &table)))
 }

@@ -15,6 +15,8 @@ use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::frontend::dynamodb::fields::Fields;
+use crate::ring::histories::StreamView;
+use crate::ring::history_uses::{HistoryUpdate, StreamUpdate};
 use crate::ring::modes::ModesUpdate;
 use crate::types::attribute::KeyAttribute;
 use crate::types::hash;
@@ -30,10 +32,11 @@ pub struct CreateTable {
     name: String,
     /// It has no id and no time yet.
     table: Table,
+    stream: Option<StreamView>,
 }
 
 /// A UUID that differs from that of any other request, because a connection has one request at a time.
-fn new_id(call: &Call, now: WallMs) -> String {
+pub(super) fn new_id(call: &Call, now: WallMs) -> String {
     let unique = format!("{} {} {}", call.caller.address, now.0, call.node.map().version);
     let hex = format!("{:032x}", u128::from_be_bytes(hash::of(unique.as_bytes())));
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
@@ -86,7 +89,7 @@ impl CreateTable {
         table.validate()?;
         key_schema::check_all_used(&definitions, &table)?;
         definition::check_billing(&table, settings.is_provisioned.unwrap_or(true))?;
-        Ok(CreateTable { name, table })
+        Ok(CreateTable { name, table, stream: settings.stream.flatten() })
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
@@ -101,7 +104,7 @@ impl CreateTable {
     }
 
     async fn create(self, call: &Call) -> Result<KnownTable, ApiError> {
-        let CreateTable { name, table } = self;
+        let CreateTable { name, table, stream } = self;
         let by = call.admin()?;
         encryption::check(call, table.encryption.as_ref())?;
         let mut maps = call.node.guard().map.clone();
@@ -111,6 +114,11 @@ impl CreateTable {
         call.newest_map().await?;
         let created_ms = (call.node.guard().now)().believed;
         let schema = Arc::new(Table { id: new_id(call, created_ms), created_ms, ..table });
+        let history = stream.map(|view| HistoryUpdate {
+            now: created_ms,
+            stream: Some(StreamUpdate::Begin { view, begins: Vec::new() }),
+            ..HistoryUpdate::default()
+        });
         let request = NewKeyspaceRequest {
             name: name.clone(),
             conflicts: Conflicts::Cas,
@@ -119,7 +127,7 @@ impl CreateTable {
             w: None,
             sloppy: false,
             ttl_ms: None,
-            modes: ModesUpdate { table: Some(schema.clone()), ..ModesUpdate::default() },
+            modes: ModesUpdate { table: Some(schema.clone()), history, ..ModesUpdate::default() },
         };
         let result = call.node.create_keyspace(by, request).await;
         let in_use =

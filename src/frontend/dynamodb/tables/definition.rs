@@ -1,10 +1,12 @@
-//! The parameters that `CreateTable` and `UpdateTable` share.
+//! The parameters that the operations which create or change a table share.
 
 use super::key_schema;
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::KEY_NAME_BYTES;
 use crate::dynamodb::table::{Capacity, Table, TableIndex, Units};
 use crate::frontend::dynamodb::fields::{Field, Fields};
+use crate::frontend::dynamodb::streams::names::read_specification;
+use crate::ring::histories::StreamView;
 use crate::types::attribute::KeyAttribute;
 
 /// The `NonKeyAttributes` of one index.
@@ -35,6 +37,8 @@ pub struct Settings {
     pub capacity: Capacity,
     pub is_protected: Option<bool>,
     pub class: Option<&'static str>,
+    /// `Some(None)` switches it off.
+    pub stream: Option<Option<StreamView>>,
 }
 
 impl Settings {
@@ -49,19 +53,13 @@ impl Settings {
             capacity: capacity(fields)?,
             is_protected: fields.optional("DeletionProtectionEnabled", Field::flag)?,
             class,
+            stream: fields.optional("StreamSpecification", read_specification)?,
         })
     }
 }
 
-/// A stream may be switched off, because tools send that with each table. They also send the view type of an earlier stream.
-fn refuse_left_out(fields: &mut Fields<'_>) -> Result<(), BadInput> {
-    let is_enabled = |fields: &mut Fields<'_>| {
-        fields.take("StreamViewType");
-        fields.required("StreamEnabled")?.flag()
-    };
-    let what = if fields.optional("StreamSpecification", |field| field.object(is_enabled))? == Some(true) {
-        "StreamEnabled: after `quoral keyspace update TABLE --feed`, `quoral watch --keyspace TABLE` shows the changes of a table"
-    } else if fields.has("ResourcePolicy") {
+fn refuse_left_out(fields: &Fields<'_>) -> Result<(), BadInput> {
+    let what = if fields.has("ResourcePolicy") {
         "ResourcePolicy: in a cluster with a key, `quoral user grant` gives rights on a table"
     } else if fields.has("ReplicaUpdates") {
         "ReplicaUpdates: a table lives in one cluster, whose nodes may be in several zones"
@@ -89,16 +87,46 @@ fn units(fields: &mut Fields<'_>, names: &UnitNames, least: i64) -> Result<Optio
     Ok(Some(units))
 }
 
-pub fn capacity(fields: &mut Fields<'_>) -> Result<Capacity, BadInput> {
-    let provisioned = units(fields, &PROVISIONED, 1)?;
+/// A capacity without a warm throughput.
+pub fn throughput(
+    fields: &mut Fields<'_>,
+    provisioned: &UnitNames,
+    on_demand: &UnitNames,
+) -> Result<Capacity, BadInput> {
+    let provisioned = units(fields, provisioned, 1)?;
     if provisioned.is_some_and(|units| units.read.is_none() || units.write.is_none()) {
         return Err(BadInput::parameter("ReadCapacityUnits and WriteCapacityUnits must both be specified"));
     }
-    Ok(Capacity {
-        provisioned,
-        on_demand: units(fields, &ON_DEMAND, UNLIMITED)?,
-        warm: units(fields, &WARM, 1)?,
-    })
+    Ok(Capacity { provisioned, on_demand: units(fields, on_demand, UNLIMITED)?, warm: None })
+}
+
+pub fn capacity(fields: &mut Fields<'_>) -> Result<Capacity, BadInput> {
+    let throughput = throughput(fields, &PROVISIONED, &ON_DEMAND)?;
+    Ok(Capacity { warm: units(fields, &WARM, 1)?, ..throughput })
+}
+
+/// Replaces the numbers that `given` has.
+pub fn merge(capacity: &mut Capacity, given: Capacity) {
+    let merged = |old: Option<Units>, new: Option<Units>| match (old, new) {
+        (Some(old), Some(new)) => Some(Units { read: new.read.or(old.read), write: new.write.or(old.write) }),
+        _ => new.or(old),
+    };
+    capacity.provisioned = merged(capacity.provisioned, given.provisioned);
+    capacity.on_demand = merged(capacity.on_demand, given.on_demand);
+    capacity.warm = merged(capacity.warm, given.warm);
+}
+
+/// Changes the billing mode and the capacity as far as they are given. Returns whether the mode is `PROVISIONED` then.
+pub fn set_billing(table: &mut Table, is_provisioned: Option<bool>, capacity: Capacity) -> bool {
+    let is_provisioned = is_provisioned.unwrap_or(table.capacity.provisioned.is_some());
+    if !is_provisioned {
+        table.capacity.provisioned = None;
+        for index in &mut table.indexes {
+            index.capacity.provisioned = None;
+        }
+    }
+    merge(&mut table.capacity, capacity);
+    is_provisioned
 }
 
 /// The table and its global indexes must have a provisioned throughput exactly if that is the billing mode.

@@ -8,9 +8,10 @@ use super::definition::{ON_DEMAND, PROVISIONED, UnitNames, WARM};
 use super::encryption;
 use crate::dynamodb::index_key::IndexKey;
 use crate::dynamodb::table::{Capacity, TableIndex, Units};
-use crate::frontend::dynamodb::answer::Answer;
+use crate::frontend::dynamodb::answer::{Answer, seconds};
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::frontend::dynamodb::streams::names::{StreamName, view_name};
 use crate::security::login::{Need, Target};
 use crate::types::sizes::KeyspaceSize;
 
@@ -58,7 +59,14 @@ pub async fn of(call: &Call, table: &KnownTable) -> Value {
     let is_creating = table.is_restoring()
         || table.schema.indexes.iter().any(|index| !index.is_added && building.contains(&index.name));
     let state = State { building, size, index_sizes: call.node.index_sizes(table.id, size) };
-    with_status(call, table, if is_creating { "CREATING" } else { "ACTIVE" }, &state)
+    let status = if is_creating {
+        "CREATING"
+    } else if table.open_stream().is_some() && table.is_enabling() {
+        "UPDATING"
+    } else {
+        "ACTIVE"
+    };
+    with_status(call, table, status, &state)
 }
 
 /// The size tells of the items of all users. So it is zero unless the caller may read the whole table, or has the right `monitor`.
@@ -78,7 +86,7 @@ pub fn of_deleted(call: &Call, table: &KnownTable) -> Value {
 
 fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> Value {
     let schema = &table.schema;
-    let arn = format!("arn:aws:dynamodb:{}:000000000000:table/{}", call.region, table.name);
+    let arn = call.table_arn(&table.name);
     let definitions = schema.key_attributes().into_iter();
     let definitions =
         definitions.map(|key| json!({ "AttributeName": key.name, "AttributeType": key.kind.name() }));
@@ -88,7 +96,7 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> 
         "TableArn": arn,
         "TableId": schema.id,
         "TableStatus": status,
-        "CreationDateTime": schema.created_ms.0 as f64 / 1_000.0,
+        "CreationDateTime": seconds(schema.created_ms),
         "AttributeDefinitions": Value::from_iter(definitions),
         "KeySchema": key_schema(&schema.search_key(None)),
         "BillingModeSummary": { "BillingMode": billing },
@@ -97,6 +105,7 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> 
         "TableSizeBytes": state.size.live_bytes,
     });
     add_capacity(&mut description, schema.capacity);
+    add_history(&mut description, call, table);
     if let Some(class) = &schema.class {
         description["TableClassSummary"] = json!({ "TableClass": class });
     }
@@ -111,6 +120,29 @@ fn with_status(call: &Call, table: &KnownTable, status: &str, state: &State) -> 
         }
     }
     description
+}
+
+/// The latest stream is named also after it was switched off, for as long as it is kept. A restore is named only while it runs.
+fn add_history(description: &mut Value, call: &Call, table: &KnownTable) {
+    let histories = &table.map.modes.histories;
+    let logs = histories.logs.values().filter(|log| log.keyspace == table.id);
+    if let Some(latest) = logs.flat_map(|log| &log.streams).next_back() {
+        let name = StreamName::of(&table.name, latest);
+        description["LatestStreamArn"] = name.arn(call).into();
+        description["LatestStreamLabel"] = name.label.into();
+    }
+    if let Some(stream) = table.open_stream() {
+        description["StreamSpecification"] =
+            json!({ "StreamEnabled": true, "StreamViewType": view_name(stream.view) });
+    }
+    for restore in table.map.modes.restores.values() {
+        let Some(part) = restore.parts.get(&table.id) else { continue };
+        description["RestoreSummary"] = json!({
+            "SourceTableArn": call.table_arn(&part.source),
+            "RestoreDateTime": seconds(restore.at),
+            "RestoreInProgress": true,
+        });
+    }
 }
 
 fn of_index(index: &TableIndex, table_arn: &str, state: &State) -> Value {
@@ -141,7 +173,7 @@ fn of_index(index: &TableIndex, table_arn: &str, state: &State) -> Value {
     description
 }
 
-fn key_schema(key: &IndexKey) -> Value {
+pub fn key_schema(key: &IndexKey) -> Value {
     let elements =
         key.names().zip(key.partition.iter().map(|_| "HASH").chain(key.sort.iter().map(|_| "RANGE")));
     elements.map(|(name, kind)| json!({ "AttributeName": name, "KeyType": kind })).collect()

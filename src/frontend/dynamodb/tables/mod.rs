@@ -9,6 +9,8 @@ mod encryption;
 mod key_schema;
 pub mod list;
 pub mod recovery;
+pub mod restore;
 pub mod tags;
 pub mod time_to_live;
 pub mod update;
+mod uses;

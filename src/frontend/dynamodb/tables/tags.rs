@@ -73,7 +73,7 @@ impl TagChange {
             table.tags.extend(self.added.clone());
             Ok(())
         };
-        change::update(&call, &self.table, edit).await?;
+        change::update(&call, &self.table, None, edit).await?;
         Ok(Answer::default())
     }
 }

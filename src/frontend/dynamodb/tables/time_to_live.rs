@@ -44,7 +44,7 @@ impl TtlChange {
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
-        change::update(&call, &self.table, |table| self.apply(table)).await?;
+        change::update(&call, &self.table, None, |table| self.apply(table)).await?;
         Ok(Answer::of(
             "TimeToLiveSpecification",
             json!({ "AttributeName": self.attribute, "Enabled": self.enables }),

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::definition::{self, Settings};
+use super::uses::UseChange;
 use super::{change, description, encryption, key_schema};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::GLOBAL_INDEXES;
-use crate::dynamodb::table::{Capacity, Encryption, Table, TableIndex, Units};
+use crate::dynamodb::table::{Capacity, Encryption, Table, TableIndex};
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::Call;
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
@@ -25,17 +26,6 @@ enum IndexUpdate {
     Create(TableIndex),
     Update(String, Capacity),
     Delete(String),
-}
-
-/// Replaces the numbers that `given` has.
-fn merge(capacity: &mut Capacity, given: Capacity) {
-    let merged = |old: Option<Units>, new: Option<Units>| match (old, new) {
-        (Some(old), Some(new)) => Some(Units { read: new.read.or(old.read), write: new.write.or(old.write) }),
-        _ => new.or(old),
-    };
-    capacity.provisioned = merged(capacity.provisioned, given.provisioned);
-    capacity.on_demand = merged(capacity.on_demand, given.on_demand);
-    capacity.warm = merged(capacity.warm, given.warm);
 }
 
 fn global_index(table: &Table, name: &str) -> Result<usize, ApiError> {
@@ -78,7 +68,7 @@ impl IndexUpdate {
             IndexUpdate::Create(index) => table.indexes.push(TableIndex { is_added: true, ..index.clone() }),
             IndexUpdate::Update(name, capacity) => {
                 let at = global_index(table, name)?;
-                merge(&mut table.indexes[at].capacity, *capacity);
+                definition::merge(&mut table.indexes[at].capacity, *capacity);
             }
             IndexUpdate::Delete(name) => drop(table.indexes.remove(global_index(table, name)?)),
         }
@@ -118,15 +108,8 @@ impl UpdateTable {
 
     fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
         let before = table.clone();
-        let Settings { is_provisioned, capacity, is_protected, class } = self.settings;
-        let is_provisioned = is_provisioned.unwrap_or(table.capacity.provisioned.is_some());
-        if !is_provisioned {
-            table.capacity.provisioned = None;
-            for index in &mut table.indexes {
-                index.capacity.provisioned = None;
-            }
-        }
-        merge(&mut table.capacity, capacity);
+        let Settings { is_provisioned, capacity, is_protected, class, stream } = self.settings;
+        let is_provisioned = definition::set_billing(table, is_provisioned, capacity);
         table.is_protected = is_protected.unwrap_or(table.is_protected);
         table.class = class.map(str::to_owned).or(table.class.take());
         if let Some(encryption) = &self.encryption {
@@ -136,7 +119,7 @@ impl UpdateTable {
             update.apply(table)?;
         }
         definition::check_billing(table, is_provisioned)?;
-        if capacity.provisioned.is_some() && *table == before {
+        if capacity.provisioned.is_some() && stream.is_none() && *table == before {
             let text = "The provisioned throughput for the table will not change. The requested value equals the current value.";
             return Err(BadInput::new(text).into());
         }
@@ -150,7 +133,8 @@ impl UpdateTable {
                 "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table",
             ));
         }
-        let table = change::update(&call, &self.name, |table| self.apply(table)).await?;
+        let stream = self.settings.stream.map(UseChange::Stream);
+        let table = change::update(&call, &self.name, stream, |table| self.apply(table)).await?;
         Ok(Answer::of("TableDescription", description::of(&call, &table).await))
     }
 }

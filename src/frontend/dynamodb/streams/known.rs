@@ -1,0 +1,120 @@
+//! A stream as one cluster map has it, and the part of each shard that belongs to it.
+
+use super::names::{StreamName, shard_id};
+use crate::api::history::{HistoryPage, HistoryRead, Start};
+use crate::dynamodb::error::{BadInput, echo};
+use crate::frontend::dynamodb::call::Call;
+use crate::frontend::dynamodb::error::{ApiError, ErrorType};
+use crate::ring::histories::{Log, LogState, Stream};
+use crate::ring::layout::ClusterMap;
+use crate::types::ids::LogId;
+use crate::types::limits::TIMEOUT_DEFAULT;
+use crate::types::log_position::{LogPosition, PageId, Shard};
+
+pub struct KnownStream {
+    pub name: StreamName,
+    pub id: LogId,
+    pub log: Log,
+    pub stream: Stream,
+    /// What the log had before this position was dropped.
+    oldest: LogPosition,
+}
+
+impl KnownStream {
+    fn find(map: &ClusterMap, name: &StreamName) -> Option<KnownStream> {
+        let histories = &map.modes.histories;
+        histories.logs.iter().filter(|(_, log)| log.name == name.table).find_map(|(id, log)| {
+            let stream = log.streams.iter().find(|stream| StreamName::of(&log.name, stream) == *name)?;
+            Some(KnownStream {
+                name: name.clone(),
+                id: *id,
+                log: log.clone(),
+                stream: stream.clone(),
+                oldest: LogPosition::start_of(histories.start_of(log)),
+            })
+        })
+    }
+
+    /// Finds a stream in this node's map if it is there. That is enough for a consumer that polls.
+    pub async fn of(call: &Call, name: &StreamName) -> Result<KnownStream, ApiError> {
+        let map = call.node.map();
+        let Some(known) = KnownStream::find(&map, name) else { return KnownStream::newest(call, name).await };
+        call.node.guard().know_table(&map, &call.caller, call.operation, &name.table)?;
+        Ok(known)
+    }
+
+    pub async fn newest(call: &Call, name: &StreamName) -> Result<KnownStream, ApiError> {
+        let map = call.newest_map().await?;
+        call.node.guard().know_table(&map, &call.caller, call.operation, &name.table)?;
+        KnownStream::find(&map, name).ok_or_else(|| {
+            let StreamName { table, label } = name;
+            let text = format!("Requested resource not found: Stream: {} of {table} not found", echo(label));
+            ErrorType::ResourceNotFound.with(text)
+        })
+    }
+
+    pub fn status(&self) -> &'static str {
+        match self.log.state {
+            LogState::Enabling if self.stream.ended.is_none() => "ENABLING",
+            LogState::Open { .. } if self.stream.ended.is_none() => "ENABLED",
+            LogState::Enabling | LogState::Open { .. } | LogState::Closed { .. } => "DISABLED",
+        }
+    }
+
+    pub fn shard(&self, id: &str) -> Result<Shard, ApiError> {
+        self.log.all_shards().find(|shard| shard_id(&self.stream, *shard) == id).ok_or_else(|| {
+            ErrorType::ResourceNotFound
+                .with(format!("Requested resource not found: Shard: {} not found", echo(id)))
+        })
+    }
+
+    fn begin(&self, shard: Shard) -> LogPosition {
+        let of_log = LogPosition::start_of(PageId::first_of(self.log.first_volume));
+        self.stream.begins.get(usize::from(shard.0)).copied().unwrap_or(of_log)
+    }
+
+    /// The first position of the stream that is still kept.
+    pub fn horizon(&self, shard: Shard) -> LogPosition {
+        self.begin(shard).max(self.oldest)
+    }
+
+    /// `None` while the stream is open, and if it ends with its log.
+    pub fn end(&self, shard: Shard) -> Option<LogPosition> {
+        let end = self.stream.ended.as_ref()?.ends.get(usize::from(shard.0))?;
+        Some(self.horizon(shard).max(*end))
+    }
+
+    fn up_to_end(&self, shard: Shard, position: LogPosition) -> LogPosition {
+        self.end(shard).map_or(position, |end| end.min(position))
+    }
+
+    /// The position of the stream that is nearest to `start`.
+    pub async fn seek(&self, call: &Call, shard: Shard, start: Start) -> Result<LogPosition, ApiError> {
+        let found = call.node.seek_history(&call.caller, self.id, shard, start, TIMEOUT_DEFAULT).await?;
+        Ok(self.up_to_end(shard, found.max(self.horizon(shard))))
+    }
+
+    /// Reads from a position that a client has named. It may be just behind the end, because the end is found before the map has it.
+    pub async fn read(
+        &self,
+        call: &Call,
+        shard: Shard,
+        from: LogPosition,
+        most: usize,
+    ) -> Result<HistoryPage, ApiError> {
+        if shard.0 >= self.log.shards || from < self.begin(shard) {
+            let number = from.sequence_number(shard);
+            return Err(BadInput::new(format!("The sequence number {number} is not of this stream")).into());
+        }
+        let request = HistoryRead {
+            log: self.id,
+            shard,
+            from: self.up_to_end(shard, from),
+            until: self.end(shard),
+            partition_key: None,
+            most,
+            timeout: TIMEOUT_DEFAULT,
+        };
+        Ok(call.node.read_history(&call.caller, request.validate()?).await?)
+    }
+}
