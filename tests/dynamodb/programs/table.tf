@@ -21,12 +21,13 @@ provider "aws" {
 }
 
 resource "aws_dynamodb_table" "orders" {
-  name           = "Orders"
-  billing_mode   = "PAY_PER_REQUEST"
-  hash_key       = "customer"
-  range_key      = "id"
-  stream_enabled = false
-  tags           = { stage = var.is_changed ? "production" : "test" }
+  name             = "Orders"
+  billing_mode     = "PAY_PER_REQUEST"
+  hash_key         = "customer"
+  range_key        = "id"
+  stream_enabled   = true
+  stream_view_type = var.is_changed ? "KEYS_ONLY" : "NEW_AND_OLD_IMAGES"
+  tags             = { stage = var.is_changed ? "production" : "test" }
 
   dynamic "attribute" {
     for_each = { customer = "S", id = "S", shop = "S", country = "S", status = "S", total = "N" }
@@ -63,7 +64,7 @@ resource "aws_dynamodb_table" "orders" {
   }
 
   point_in_time_recovery {
-    enabled = false
+    enabled = true
   }
 
   ttl {
