@@ -74,9 +74,9 @@ class Cluster:
         self.ca_file = str(folder / "secrets/ca.pem") if is_secure else None
         self.token_file = folder / "secrets/token"
 
-    def client(self, node=0, keys=("fake", "fake"), region=REGION):
+    def client(self, node=0, keys=("fake", "fake"), region=REGION, service="dynamodb"):
         return boto3.client(
-            "dynamodb",
+            service,
             region,
             endpoint_url=self.urls[node],
             aws_access_key_id=keys[0],

@@ -251,6 +251,7 @@ def test_no_parameter_of_amazons_api_model_is_ignored(cluster, clients, table):
     missing = {"TableName": "missing"}
     keyed = missing | {"Key": KEY}
     schema = {"KeySchema": key_schema("pk", "sk"), "AttributeDefinitions": definitions(**TYPES), **INDEXES}
+    recovery = {"PointInTimeRecoveryEnabled": True}
     for operation, body in [
         ("GetItem", keyed),
         ("PutItem", missing | {"Item": KEY, "Expected": {"n": {"Exists": False}}}),
@@ -267,10 +268,14 @@ def test_no_parameter_of_amazons_api_model_is_ignored(cluster, clients, table):
         ("DescribeTable", missing),
         ("DeleteTable", missing),
         ("UpdateTimeToLive", missing | {"TimeToLiveSpecification": {"AttributeName": "ends", "Enabled": True}}),
+        ("UpdateContinuousBackups", missing | {"PointInTimeRecoverySpecification": recovery}),
+        ("RestoreTableToPointInTime", {"SourceTableName": "missing", "TargetTableName": "new", "RestoreDateTime": 1}),
         ("ListTagsOfResource", {"ResourceArn": "arn:aws:dynamodb:::table/missing"}),
     ]:
         _, kind = cluster.post(headers_of(operation), json.dumps(body))
-        assert kind in (NOT_FOUND, "ResourceInUseException", "AccessDeniedException"), operation
+        assert kind in (NOT_FOUND, "TableNotFoundException", "ResourceInUseException", "AccessDeniedException"), (
+            operation
+        )
         for name, copy in spoiled(clients[0].meta.service_model.operation_model(operation).input_shape, body):
             _, kind = cluster.post(headers_of(operation), json.dumps(copy))
             assert kind in (INVALID, "SerializationException"), (operation, name)

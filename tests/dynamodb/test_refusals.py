@@ -150,27 +150,15 @@ def test_an_operation_that_is_left_out(clients, method):
         getattr(clients[0], method)()
 
 
-STREAM = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}}
-
-
-@pytest.mark.parametrize(
-    ("name", "parameters"),
-    [
-        ("StreamEnabled", STREAM),
-        ("ResourcePolicy", {"ResourcePolicy": "{}"}),
-    ],
-)
-def test_a_table_with_a_feature_that_is_left_out_is_not_created(clients, name, parameters):
+def test_a_table_with_a_feature_that_is_left_out_is_not_created(clients):
     table = Table(clients)
-    with refused(INVALID, name):
-        table.create({"pk": "S", "sk": "S"}, **parameters)
+    with refused(INVALID, "ResourcePolicy"):
+        table.create({"pk": "S", "sk": "S"}, ResourcePolicy="{}")
     with refused(NOT_FOUND):
         table.describe_table()
 
 
 def test_a_feature_that_is_left_out_is_not_added_later(table):
-    with refused(INVALID, "StreamEnabled"):
-        table.update_table(DeletionProtectionEnabled=True, **STREAM)
     with refused(INVALID, "ReplicaUpdates"):
-        table.update_table(ReplicaUpdates=[{"Create": {"RegionName": "eu-west-1"}}])
+        table.update_table(DeletionProtectionEnabled=True, ReplicaUpdates=[{"Create": {"RegionName": "eu-west-1"}}])
     assert not table.describe_table()["Table"]["DeletionProtectionEnabled"]

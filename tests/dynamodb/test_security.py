@@ -15,6 +15,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from nodes import NODES, REGION, headers_of, wait_until
+from streams import Stream, specification
 from tables import Table, index, refused, statement, typed, values
 
 DENIED = "AccessDeniedException"
@@ -299,3 +300,30 @@ def test_a_user_with_a_narrow_right_names_a_key_by_its_number(secure, admin_keys
     narrow = copy.copy(secure)
     narrow.token_file = tmp_path / "token"
     assert '"N":"9"' in narrow.quoral("get", "ada", "--sort", "9", "--keyspace", table.name)
+
+
+def test_each_call_on_a_stream_needs_the_right_to_read_the_whole_table(secure, admin_keys):
+    table = Table([secure.client(keys=admin_keys)]).create(**specification())
+    table.put(pk="a")
+    stream = Stream(secure, table, keys=admin_keys)
+    shard = stream.shards[0]
+    iterator = stream.iterator(shard)
+
+    def stream_for(user, *rights):
+        secure.quoral("user", "add", user, *rights)
+        return Stream(secure, table, keys=keys_of(secure.quoral("user", "token", "add", user, "--dynamodb")))
+
+    def assert_denied(other):
+        for call in (other.describe, lambda: other.iterator(shard), lambda: other.follow(iterator)):
+            with refused(DENIED):
+                call()
+
+    assert_denied(stream_for("prefix-consumer", "--read", f"{table.name}:a", "--write", table.name))
+    stranger = stream_for("other-consumer", "--read", "default")
+    assert_denied(stranger)
+    assert stranger.list_streams()["Streams"] == []
+    reader = stream_for("consumer", "--read", table.name)
+    wait_until(lambda: reader.keys() == ["a"])
+    table.delete_table()
+    assert_denied(reader)
+    assert stream.keys() == ["a"]

@@ -57,8 +57,6 @@ def test_a_stream_and_recovery_can_be_switched_off(clients):
     answer = table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": False})
     recovery = answer["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]
     assert recovery == {"PointInTimeRecoveryStatus": "DISABLED"}
-    with refused(INVALID, "quoral backup"):
-        table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
 
 
 def with_global(*indexes, names="a"):
@@ -90,6 +88,7 @@ BAD_TABLES = {
     "Duplicate Tag Keys": {"Tags": [{"Key": "a", "Value": ""}] * 2},
     "AES256": {"SSESpecification": {"Enabled": True, "SSEType": "AES256"}},
     "streamEnabled": {"StreamSpecification": {"StreamViewType": "NEW_IMAGE"}},
+    "streamViewType": {"StreamSpecification": {"StreamEnabled": True}},
 }
 
 
