@@ -14,6 +14,7 @@ mod processes;
 mod canaries;
 mod cancelled;
 mod cas;
+mod changes;
 mod check;
 mod client;
 mod clock;

@@ -193,7 +193,8 @@ impl Run<'_> {
         stage.wait_out(|stage| unfinished_change(stage).or_else(|| stage.unfilled()))
     }
 
-    fn calm(&mut self) -> Result<(), String> {
+    /// Recovers, and then reads and writes each key.
+    pub fn calm(&mut self) -> Result<(), String> {
         self.recover()?;
         let stage = &mut self.stage;
         // Anti-entropy and purges need no help from requests. But only a read would find a damaged record this soon.

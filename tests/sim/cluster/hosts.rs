@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -22,10 +22,13 @@ use quoral::node::service::clients::NodeService;
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;
 use quoral::ring::transition::staging::ClusterEdit;
+use quoral::ring::volumes::Upkeep;
 use quoral::storage::Storage;
 use quoral::storage::memory::MemoryStorage;
+use quoral::types::error::Failure;
 use quoral::types::ids::{DiskId, Incarnation, NodeId};
 use quoral::types::limits;
+use quoral::types::time::millis;
 use turmoil::Sim;
 
 use super::{Setup, mix};
@@ -46,6 +49,8 @@ pub struct Host {
     pub offset: Offset,
     /// Whether its node was told to leave the cluster. Then the others may refuse it at a start.
     pub leaves: AtomicBool,
+    /// Its node lets time pass for the volumes of histories, until the newest one has this number.
+    pub wanted_volumes: AtomicU32,
     /// How many times the host was started.
     pub(super) lives: AtomicU64,
     /// How many disks the host has lost.
@@ -92,6 +97,25 @@ impl Host {
             }
             self.edits.lock().expect("no panic while it is held").pop_front();
         }
+    }
+
+    /// Makes all volumes older by the time after which the nodes add one. That takes hours otherwise.
+    async fn age_volumes(&self, node: &Node) {
+        let wanted = self.wanted_volumes.load(Ordering::Relaxed);
+        if wanted == 0 {
+            return;
+        }
+        let aged = |map: &ClusterMap, _: bool| -> Result<Option<ClusterMap>, Failure> {
+            let histories = &map.modes.histories;
+            let quarter = histories.window() / 4;
+            let is_young =
+                histories.volumes.values().last().is_some_and(|newest| newest.age_ms < millis(quarter));
+            let is_due = is_young && histories.newest_volume.0 < wanted;
+            Ok(is_due.then(|| map.after_upkeep(&Upkeep::NoteAges, quarter).expect("ages are always valid")))
+        };
+        let service = node.service();
+        // After a failure, the next turn tries again.
+        let _ = service.maps.change(&service.coordinator.links, aged).await;
     }
 }
 
@@ -238,6 +262,7 @@ async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed
     host.ready.store(true, Ordering::Relaxed);
     while node.problem().is_none() {
         host.make_edits(&node).await;
+        host.age_volumes(&node).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     host.ready.store(false, Ordering::Relaxed);
@@ -269,6 +294,7 @@ pub(super) fn add_host(
         storage,
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
         leaves: AtomicBool::new(false),
+        wanted_volumes: AtomicU32::new(0),
         lives: AtomicU64::new(0),
         disks: AtomicU64::new(0),
         ready: AtomicBool::new(false),

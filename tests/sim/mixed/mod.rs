@@ -1,14 +1,15 @@
 //! One workload that draws features and faults together, because many bugs need two of them at once.
 //!
 //! [`scenario`] draws which keyspaces, interfaces and kinds of faults a seed has, and [`rounds`] when each fault comes. [`run`] plays
-//! that with the [`clients`], while [`owners`] lets nodes join and leave. [`checker`] judges the keys. Transactions and queries have
-//! the checkers of their own workloads. The environment variables are those of the swarm.
+//! that with the [`clients`], while [`owners`] lets nodes join and leave. [`checker`] judges the keys. Transactions, queries and
+//! [`histories`] have the checkers of their own workloads. The environment variables are those of the swarm.
 //!
 //! The faults stay within what Quoral promises to survive: one wrong clock at a time, and one lost disk.
 
 mod checker;
 mod checker_tests;
 mod clients;
+mod histories;
 mod owners;
 mod rounds;
 mod run;

@@ -14,11 +14,13 @@ use serde_json::json;
 
 use super::checker::{self, Promises};
 use super::clients::{Queries, Serving, User, transact};
+use super::histories;
 use super::owners::Owners;
 use super::rounds::{BUSY_MS, Round};
 use super::scenario::{HOUR_MS, Lane, Scenario};
 use crate::cas::run::{Played, Totals};
 use crate::cas::stage::Stage;
+use crate::changes::audit::{Audit, Following};
 use crate::check::state::g5_purged_in;
 use crate::check::{Finding, READER, by_key};
 use crate::client::{Client, Port};
@@ -55,6 +57,7 @@ struct Run<'a> {
     serving: Serving,
     queries: Queries,
     transactions: Rc<RefCell<History>>,
+    audits: Vec<Audit>,
     /// How many rounds have begun.
     rounds: usize,
     totals: Totals,
@@ -63,6 +66,7 @@ struct Run<'a> {
 /// The error of a run that the checker of keys has failed begins with the name of the rule.
 pub fn run(scenario: &Scenario) -> Played {
     let mut run = Run::new(scenario);
+    run.start_followers();
     for round in &scenario.rounds {
         run.play(round);
     }
@@ -108,6 +112,7 @@ impl Run<'_> {
             plans: Vec::new(),
             queries: Queries::default(),
             transactions: Rc::default(),
+            audits: histories::audits(scenario),
             rounds: 0,
             totals: Totals::default(),
         }
@@ -159,6 +164,23 @@ impl Run<'_> {
             has_ttls: self.scenario.has_ttls,
             has_short_ttls: self.scenario.has_short_ttls,
             has_deletes: self.scenario.has_deletes,
+        }
+    }
+
+    /// Each follows its history through the first round.
+    fn start_followers(&mut self) {
+        for audit in self.audits.clone() {
+            if self.rng.random() {
+                audit.open(&mut self.stage).expect("there is no fault yet");
+            }
+            let now = self.stage.cluster.now_ms();
+            let following = Following {
+                rng: StdRng::seed_from_u64(self.rng.random()),
+                nodes: self.owners.members.len(),
+                from_ms: now + self.rng.random_range(0..BUSY_MS),
+                until_ms: now + BUSY_MS + self.scenario.rounds[0].rest_ms,
+            };
+            self.stage.spawn([audit.follow(following)]);
         }
     }
 
@@ -307,6 +329,9 @@ impl Run<'_> {
         self.stage.join();
         if self.scenario.has_transactions {
             transactions::run::calm(&mut self.stage, &self.transactions, None)?;
+        }
+        for audit in &self.audits {
+            histories::judge(audit, &mut self.stage, &mut self.totals)?;
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub struct Scenario {
     pub has_short_ttls: bool,
     pub has_deletes: bool,
     pub has_transactions: bool,
+    /// Whether the `cas` keyspaces get histories, in the first busy phase or before it.
+    pub has_histories: bool,
     pub swarm: Mix,
     pub rounds: Vec<Round>,
 }
@@ -75,6 +77,7 @@ impl fmt::Display for Scenario {
             (self.has_short_ttls, "short TTLs"),
             (self.has_deletes, "deletes"),
             (self.has_transactions, "transactions"),
+            (self.has_histories, "histories"),
             (self.swarm != Mix::default(), "faults of the swarm"),
         ];
         for (_, name) in features.iter().filter(|(is_on, _)| *is_on) {
@@ -163,6 +166,8 @@ pub fn draw(seed: u64) -> Scenario {
     let has_ttls = rng.random_bool(0.75);
     let has_short_ttls = has_ttls && rng.random_bool(0.5);
     let has_deletes = rng.random_bool(0.9);
+    let has_cas = has_transactions || lanes.iter().any(|lane| lane.space.conflicts == Conflicts::Cas);
+    let has_histories = has_cas && rng.random_bool(0.4);
     Scenario {
         setup,
         lanes,
@@ -170,6 +175,7 @@ pub fn draw(seed: u64) -> Scenario {
         has_short_ttls,
         has_deletes,
         has_transactions,
+        has_histories,
         swarm: kinds.swarm,
         rounds,
     }
@@ -185,6 +191,7 @@ fn seeds_draw_each_feature_with_each_fault_and_stay_within_the_promises() {
         let others = [
             (scenario.has_ttls, "TTLs"),
             (scenario.has_transactions, "transactions"),
+            (scenario.has_histories, "histories"),
             (scenario.lanes.iter().any(|lane| lane.has_index), "indexes"),
         ];
         features.extend(others.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| name.to_string()));
@@ -198,5 +205,5 @@ fn seeds_draw_each_feature_with_each_fault_and_stay_within_the_promises() {
         let faults = scenario.rounds.iter().flat_map(|round| &round.faults);
         assert!(faults.filter(|fault| fault.trouble == Trouble::LostDisk).count() <= 1);
     }
-    assert_eq!((with_trouble.len(), with_change.len()), (9 * 8, 9 * 3));
+    assert_eq!((with_trouble.len(), with_change.len()), (10 * 8, 10 * 3));
 }

@@ -11,7 +11,7 @@ mod rounds;
 pub mod run;
 mod script;
 mod scripts;
-mod stored;
+pub mod stored;
 #[path = "../../../jepsen/src/transactions/mod.rs"]
 pub mod suite;
 
