@@ -400,6 +400,8 @@ pub const INDEXES_OF_KEYSPACE: usize = 8;
 pub const INDEXES_MAX: usize = 1_000;
 /// The memory for the entries of hidden indexes, in bytes. It is enough for a few seconds of writes, and more are read from the disk.
 pub const UNFILED_ENTRIES_BYTES: usize = 8 << 20;
+/// The memory for the pages of histories that readers have got lately, in bytes. It holds the last page of many shards.
+pub const PAGE_CACHE_BYTES: usize = 16 << 20;
 /// Longest field of an index, in bytes.
 pub const INDEX_FIELD_BYTES: usize = 256;
 /// The most names in the field of an index. A part of the value is parsed once for each.

@@ -4,20 +4,28 @@
 //! - [`reports`] brings keys to the filer of their shard, by [`orders`] if that is on this node.
 //! - [`filers`] runs the filers, which read and trim [`outboxes`].
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
+//! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] has all filed that is committed.
+//! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
 
+pub mod drain;
 pub mod enabling;
 pub mod filers;
+pub mod lingering;
 pub mod orders;
 pub mod outboxes;
+pub mod page_cache;
 pub mod pages;
+pub mod reading;
 pub mod reports;
 pub mod volumes;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::orders::Orders;
+use self::page_cache::PageCache;
 use crate::node::consensus::Consensus;
 use crate::node::host::tasks::Tasks;
 use crate::node::requests::Coordinator;
@@ -27,17 +35,24 @@ pub struct History {
     pub coordinator: Arc<Coordinator>,
     pub consensus: Arc<Consensus>,
     orders: Orders,
+    page_cache: Mutex<PageCache>,
 }
 
 impl History {
     pub fn new(coordinator: Arc<Coordinator>) -> Arc<History> {
-        Arc::new(History { consensus: coordinator.consensus.clone(), coordinator, orders: Orders::default() })
+        Arc::new(History {
+            consensus: coordinator.consensus.clone(),
+            coordinator,
+            orders: Orders::default(),
+            page_cache: Mutex::default(),
+        })
     }
 
     /// Starts all jobs. They begin to work when the other nodes have admitted this one.
     pub fn start(self: &Arc<Self>, tasks: &Tasks, admitted: &watch::Receiver<bool>) {
         tasks.spawn("history filers", self.clone().run_filers(admitted.clone()));
         tasks.spawn("history reports", self.clone().send_reports());
+        tasks.spawn("history lingering", self.clone().find_lingering());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
     }

@@ -139,7 +139,7 @@ impl History {
         stream::iter(request.keys).for_each_concurrent(DISCARD_WIDTH, discard).await;
     }
 
-    fn time_left(&self, deadline: Mono) -> Duration {
+    pub(super) fn time_left(&self, deadline: Mono) -> Duration {
         Duration::from_micros(deadline.micros_since(self.coordinator.clock.mono()))
     }
 }

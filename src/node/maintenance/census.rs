@@ -228,6 +228,9 @@ impl Census {
         let lasting = map.keyspaces.iter().filter(|of| !of.is_volume());
         let named = lasting.filter_map(|of| Some((of.name.clone(), holdings.get(&of.id)?.size)));
         self.metrics.keyspaces.set_sizes(named.collect());
+        let of_volumes =
+            map.modes.histories.volumes.values().filter_map(|volume| holdings.get(&volume.keyspace));
+        self.metrics.history.bytes.set(of_volumes.map(|holding| holding.size.bytes()).sum());
         let indexed = samples.iter().filter(|(_, taken)| taken.sample.table.is_some());
         self.samples.send_replace(indexed.map(|(id, taken)| (*id, taken.sample.clone())).collect());
         self.holdings.send_replace(holdings);

@@ -134,6 +134,17 @@ impl Coordinator {
         tracked
     }
 
+    /// Begins to track a call on the history of a keyspace, which the metrics count as a scan.
+    pub fn track_history(
+        &self,
+        name: &'static str,
+        keyspace: &str,
+        timeout: Duration,
+        permit: Permit,
+    ) -> Tracked<'_> {
+        self.track(self.of_client(Verb::Scan, keyspace, permit, Demand { level: None, timeout }), name, None)
+    }
+
     /// Begins to track a request that `node` has forwarded.
     pub fn track_forwarded(
         &self,

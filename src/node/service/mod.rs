@@ -45,6 +45,7 @@ pub mod cas;
 mod changes;
 pub mod clients;
 pub mod feed;
+mod history;
 mod index;
 mod offers;
 pub mod operators;

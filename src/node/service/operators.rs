@@ -488,6 +488,7 @@ impl ClusterHandler for NodeService {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
+            self.drain_before(&change).await;
             let edit = Edit::new(change, if_version);
             let changed = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
             changed.map_err(|error| match error {

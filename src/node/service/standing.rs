@@ -169,6 +169,7 @@ impl OwnStanding {
             failed_writes: parts.metrics.failed_writes.recent(now),
             trends: Some(parts.metrics.trends.get()),
             holdings: self.holdings.borrow().clone(),
+            history_lags: parts.metrics.history.lags(),
         }
     }
 

@@ -20,9 +20,9 @@ use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::trends::Trends;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
-use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
+use crate::types::ids::{KeyspaceId, LogId, NodeId, PartitionId};
 use crate::types::sizes::{Holding, Holdings};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 use crate::wire::reports;
 
 /// Makes the message for an operation that does not concern a keyspace.
@@ -251,6 +251,8 @@ pub struct Standing {
     pub trends: Option<Trends>,
     /// Empty from releases below level 14.
     pub holdings: Holdings,
+    /// The logs that lag, each with the age of the node's oldest change that is not filed.
+    pub history_lags: BTreeMap<LogId, Duration>,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -283,6 +285,14 @@ fn write_holding((keyspace, Holding { partitions, size }): (KeyspaceId, Holding)
 fn read_holding(told: proto::Holding) -> (KeyspaceId, Holding) {
     let size = reports::read_size(told.size.unwrap_or_default());
     (KeyspaceId(told.keyspace_id), Holding { partitions: told.partitions, size })
+}
+
+fn write_lag((log, lag): (LogId, Duration)) -> proto::HistoryLag {
+    proto::HistoryLag { log: log.0, lag_ms: millis(lag) }
+}
+
+fn read_lag(told: proto::HistoryLag) -> (LogId, Duration) {
+    (LogId(told.log), Duration::from_millis(told.lag_ms))
 }
 
 fn read_failures(told: proto::RecentFailures) -> RecentFailures {
@@ -322,7 +332,7 @@ impl PeerRequest for AskStanding {
             security: answer.security.map(reports::security),
             trends: answer.trends.map(reports::trends),
             holdings: answer.holdings.into_iter().map(write_holding).collect(),
-            history_lags: Vec::new(),
+            history_lags: answer.history_lags.into_iter().map(write_lag).collect(),
         })
     }
 
@@ -368,6 +378,7 @@ impl PeerRequest for AskStanding {
             security: told.security.and_then(reports::read_security),
             trends: told.trends.map(reports::read_trends),
             holdings: told.holdings.into_iter().map(read_holding).collect(),
+            history_lags: told.history_lags.into_iter().map(read_lag).collect(),
         })
     }
 }

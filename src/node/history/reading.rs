@@ -1,0 +1,235 @@
+//! Reads the changes of a shard, and finds positions in it. The callers check rights.
+//!
+//! Invariants:
+//! 1. A reader never passes an absent page. So the end of a shard is the start of its first absent page, and stays a valid position
+//!    whatever is written there, also a seal or an empty page.
+//! 2. A position beyond the end is refused. Otherwise its reader would silently miss the changes before it.
+//! 3. A poll at the end costs one get of an absent key, while the last page is in the cache.
+
+use std::sync::Arc;
+
+use super::History;
+use super::pages::{no_longer_kept, outdated_map};
+use crate::api::history::{HistoryPage, HistoryRead, Start, change_bytes};
+use crate::history::page::Page;
+use crate::history::search::Goal;
+use crate::ring::histories::Log;
+use crate::ring::layout::ClusterMap;
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::LogId;
+use crate::types::limits::SCAN_PAGE_BYTES;
+use crate::types::log_position::{LogPosition, PageId, Shard};
+use crate::types::time::Mono;
+use crate::version::cas::outbox::Change;
+
+fn beyond_the_end() -> Failure {
+    Invalid::new("position", "lies beyond the end of its shard, or was never given for it").into()
+}
+
+/// The log as `map` has it. It must have the shard.
+pub(super) fn log_in(map: &ClusterMap, id: LogId, shard: Option<Shard>) -> Result<&Log, Failure> {
+    let log = map.modes.histories.logs.get(&id).ok_or_else(no_longer_kept)?;
+    match shard {
+        Some(Shard(number)) if number >= log.shards => {
+            let problem = format!("is {number}, but the history has {} shards, counted from 0", log.shards);
+            Err(Invalid::new("shard", problem).into())
+        }
+        Some(_) | None => Ok(log),
+    }
+}
+
+/// An answer that is being filled.
+struct Answer<'a> {
+    request: &'a HistoryRead,
+    page: HistoryPage,
+    bytes: usize,
+}
+
+impl Answer<'_> {
+    fn is_full(&self) -> bool {
+        self.page.changes.len() >= self.request.most.max(1) || self.bytes >= SCAN_PAGE_BYTES
+    }
+
+    fn has_reached_until(&self) -> bool {
+        self.request.until.is_some_and(|until| self.page.next >= until)
+    }
+
+    /// Takes as much as it may from the page of its next position.
+    fn take(&mut self, page: &Page) -> Result<(), Failure> {
+        let LogPosition { page: id, place } = self.page.next;
+        for (key, change) in page.changes.get(place as usize..).ok_or_else(beyond_the_end)? {
+            if self.is_full() || self.has_reached_until() {
+                return Ok(());
+            }
+            if self.request.partition_key.as_ref().is_none_or(|wanted| wanted == key.partition_key()) {
+                self.bytes += change_bytes(key, change);
+                self.page.changes.push((self.page.next, key.clone(), change.clone()));
+            }
+            self.page.next.place += 1;
+        }
+        self.page.next = LogPosition::start_of(page.next(id));
+        Ok(())
+    }
+}
+
+impl History {
+    /// A map that is no older than the log. It lacks the log only if that is no longer kept.
+    pub async fn map_for(&self, log: LogId) -> Result<Arc<ClusterMap>, Failure> {
+        let found = self.map_where(|map| map.version.0 >= log.0).await;
+        found.map_err(|_| match self.consensus.maps.reaches_majority(&self.consensus.links) {
+            true => {
+                Invalid::new("log", format!("is {log}, but the cluster has never had this history")).into()
+            }
+            false => outdated_map(),
+        })
+    }
+
+    /// Returns the next changes. After a quarter of its time it reads no further page.
+    pub async fn read(self: &Arc<Self>, request: &HistoryRead) -> Result<HistoryPage, Failure> {
+        let HistoryRead { log: id, shard, from, timeout, .. } = *request;
+        let clock = &self.coordinator.clock;
+        let deadline = clock.mono() + timeout;
+        let answer_at = clock.mono() + timeout / 4;
+        // The map is taken first. If the log closes later, the page that was found absent may still be written before that.
+        let map = self.map_for(id).await?;
+        let log = log_in(&map, id, Some(shard))?;
+        let start = map.modes.histories.start_of(log);
+        let page = HistoryPage { changes: Vec::new(), next: from, is_at_end: false, is_closed: false };
+        let mut answer = Answer { request, page, bytes: 0 };
+        if !answer.has_reached_until() {
+            self.check_volume(log, start, from.page).await?;
+        }
+        while !answer.has_reached_until() {
+            let has_moved = answer.page.next != from;
+            if has_moved && (answer.is_full() || clock.mono() >= answer_at) {
+                return Ok(answer.page);
+            }
+            match self.cached_page(id, shard, answer.page.next.page, deadline).await {
+                Ok(Some(page)) => answer.take(&page)?,
+                Ok(None) => {
+                    if !has_moved && from != LogPosition::start_of(start) {
+                        self.check_end(id, shard, from, deadline).await?;
+                    }
+                    return Ok(HistoryPage { is_at_end: true, is_closed: log.is_closed(), ..answer.page });
+                }
+                // The next call meets the failure again, if it lasts.
+                Err(_) if has_moved => return Ok(answer.page),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(HistoryPage { is_at_end: true, is_closed: true, ..answer.page })
+    }
+
+    /// Refuses a page whose volume is dropped, or has never had a part of the log.
+    async fn check_volume(&self, log: &Log, start: PageId, page: PageId) -> Result<(), Failure> {
+        if page.volume < log.first_volume {
+            return Err(Invalid::new("position", "lies before the beginning of this history").into());
+        }
+        if page < start {
+            return Err(no_longer_kept());
+        }
+        match self.map_where(|map| map.modes.histories.newest_volume >= page.volume).await {
+            Err(_) if self.consensus.maps.reaches_majority(&self.consensus.links) => Err(beyond_the_end()),
+            found => found.map(drop),
+        }
+    }
+
+    /// Invariant 2, for a position whose page was just found absent.
+    async fn check_end(
+        &self,
+        log: LogId,
+        shard: Shard,
+        end: LogPosition,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
+        let is_reached = match end.page.number.checked_sub(1) {
+            _ if end.place > 0 => false,
+            Some(number) => {
+                let before = self.cached_page(log, shard, PageId { number, ..end.page }, deadline).await?;
+                before.is_some_and(|before| !before.is_seal)
+            }
+            None => self.end_of(log, shard, deadline).await? >= end,
+        };
+        if is_reached { Ok(()) } else { Err(beyond_the_end()) }
+    }
+
+    /// Finds the position at which a reader begins.
+    pub async fn seek(
+        self: &Arc<Self>,
+        log: LogId,
+        shard: Shard,
+        start: Start,
+        deadline: Mono,
+    ) -> Result<LogPosition, Failure> {
+        let map = self.map_for(log).await?;
+        let oldest = map.modes.histories.start_of(log_in(&map, log, Some(shard))?);
+        match start {
+            Start::Oldest => Ok(LogPosition::start_of(oldest)),
+            Start::End => self.end_of(log, shard, deadline).await,
+            Start::Time(time) => {
+                let found = self.find_page(log, shard, Goal::WallFrom(time), deadline).await?;
+                self.first_in(log, shard, found.page, |change| change.wall >= time, deadline).await
+            }
+            Start::Above(stamp) => {
+                let found = self.find_page(log, shard, Goal::StampAbove(stamp), deadline).await?;
+                // The greatest stamp of a page covers the dropped ones too.
+                if found.before.is_none() {
+                    let map = self.consensus.maps.current();
+                    let known = log_in(&map, log, None)?;
+                    let histories = &map.modes.histories;
+                    let is_whole = histories.start_of(known).volume == known.first_volume;
+                    if !is_whole && histories.earliest(known).is_none_or(|earliest| stamp < earliest) {
+                        return Err(no_longer_kept());
+                    }
+                }
+                self.first_in(log, shard, found.page, |change| change.new.stamp > stamp, deadline).await
+            }
+        }
+    }
+
+    /// The start of the shard's first absent page.
+    pub(super) async fn end_of(
+        &self,
+        log: LogId,
+        shard: Shard,
+        deadline: Mono,
+    ) -> Result<LogPosition, Failure> {
+        let known = self.page_cache.lock().last_of(log, shard);
+        let found = self.find_page_from(log, shard, known, Goal::End, deadline).await?;
+        if let Some((id, last)) = found.before {
+            self.page_cache.lock().keep((log, shard, id), last);
+        }
+        Ok(LogPosition::start_of(found.page))
+    }
+
+    /// The position before the first wanted change of a page, or else after all that the page has now.
+    async fn first_in(
+        &self,
+        log: LogId,
+        shard: Shard,
+        id: PageId,
+        is_wanted: impl Fn(&Change) -> bool + Send,
+        deadline: Mono,
+    ) -> Result<LogPosition, Failure> {
+        let Some(page) = self.cached_page(log, shard, id, deadline).await? else {
+            return Ok(LogPosition::start_of(id));
+        };
+        let first = (0..).zip(&page.changes).find(|(_, (_, change))| is_wanted(change));
+        Ok(first.map_or(LogPosition::start_of(page.next(id)), |(place, _)| LogPosition { page: id, place }))
+    }
+
+    async fn cached_page(
+        &self,
+        log: LogId,
+        shard: Shard,
+        id: PageId,
+        deadline: Mono,
+    ) -> Result<Option<Arc<Page>>, Failure> {
+        let cached = self.page_cache.lock().get((log, shard, id));
+        if cached.is_some() {
+            return Ok(cached);
+        }
+        let page = self.read_page(log, shard, id, deadline).await?;
+        Ok(page.map(|page| self.page_cache.lock().keep((log, shard, id), page)))
+    }
+}

@@ -1,0 +1,164 @@
+//! Checks the rights of the readers of histories, tells operators the state of all logs, and drains a log before it closes.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use super::clients::{NodeService, serve};
+use crate::api::guard::{AsAdmin, AsMonitor};
+use crate::api::history::{HistoriesView, HistoryPage, HistoryRead, LogView, Start};
+use crate::api::valid::Valid;
+use crate::api::{ChangeKeyspaceError, HistoryHandler};
+use crate::net::transport::BoxFuture;
+use crate::ring::histories::Log;
+use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
+use crate::security::login::Caller;
+use crate::types::error::{Cause, Failure};
+use crate::types::ids::LogId;
+use crate::types::limits::TIMEOUT_MAX;
+use crate::types::log_position::{LogPosition, Shard};
+use crate::types::time::{Mono, millis};
+
+/// How long the change of a keyspace waits for the drain of the log that it closes.
+const LAST_DRAIN_WITHIN: Duration = Duration::from_secs(3);
+
+/// A call of a reader, as far as rights, admission and metrics care.
+struct Call {
+    verb: &'static str,
+    log: LogId,
+    timeout: Duration,
+}
+
+impl NodeService {
+    /// Serves a call like a page of a scan. `work` gets the deadline.
+    async fn serve_history<'a, T>(
+        &'a self,
+        caller: &Caller,
+        Call { verb, log, timeout }: Call,
+        work: impl FnOnce(Mono) -> BoxFuture<'a, Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let node = &self.coordinator;
+        let mut map = self.maps.current();
+        if map.version.0 < log.0 {
+            // A stranger must not make this node ask the others.
+            self.guard.login(&map, caller)?;
+            map = self.history.map_for(log).await?;
+        }
+        let (permit, entry) = self.guard.permit_history(&map, caller, verb, log)?;
+        let name = map.modes.histories.logs.get(&log).map_or("", |log| log.name.as_str());
+        let timeout = timeout.min(TIMEOUT_MAX);
+        let tracked = node.track_history(verb, name, timeout, permit);
+        let admitted = node.admission.admit(0);
+        serve(tracked, [entry], admitted, pin!(work(node.clock.mono() + timeout))).await.result
+    }
+
+    /// If the change would close a log, this files what is left of it. A failure does not stop the change, which may be meant to
+    /// relieve a full disk.
+    pub(super) async fn drain_before(&self, change: &KeyspaceChange) {
+        let map = self.maps.current();
+        let (KeyspaceChange::Update(name, _) | KeyspaceChange::Drop(name)) = change else { return };
+        let Some(keyspace) = map.keyspace(name).map(|known| known.id) else { return };
+        let Some((log, _)) = map.modes.histories.open_log(keyspace) else { return };
+        let closes = match Edit::new(change.clone(), None).next(&map) {
+            Ok(Next::Propose(next, _)) => next.modes.histories.open_log(keyspace).is_none(),
+            Ok(Next::Done(..)) | Err(_) => false,
+        };
+        let deadline = self.coordinator.clock.mono() + LAST_DRAIN_WITHIN;
+        if closes && let Err(failure) = Box::pin(self.history.drain(log, None, deadline)).await {
+            let problem = failure.problem();
+            tracing::warn!(keyspace = %name, problem, "the history ends, and may lack its last changes");
+        }
+    }
+}
+
+impl HistoryHandler for NodeService {
+    fn read_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<HistoryRead>,
+    ) -> BoxFuture<'a, Result<HistoryPage, Failure>> {
+        let call = Call { verb: "read history", log: request.log, timeout: request.timeout };
+        Box::pin(
+            self.serve_history(caller, call, move |_| {
+                Box::pin(async move { self.history.read(&request).await })
+            }),
+        )
+    }
+
+    fn seek_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Shard,
+        start: Start,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<LogPosition, Failure>> {
+        let call = Call { verb: "seek history", log, timeout };
+        Box::pin(self.serve_history(caller, call, move |deadline| {
+            Box::pin(self.history.seek(log, shard, start, deadline))
+        }))
+    }
+
+    fn drain_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Option<Shard>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<LogPosition>, Failure>> {
+        let call = Call { verb: "drain history", log, timeout };
+        Box::pin(
+            self.serve_history(caller, call, move |deadline| {
+                Box::pin(self.history.drain(log, shard, deadline))
+            }),
+        )
+    }
+
+    fn histories(&self, _: AsMonitor) -> BoxFuture<'_, HistoriesView> {
+        Box::pin(async move {
+            let map = self.maps.current();
+            let histories = &map.modes.histories;
+            let window = histories.window();
+            if histories.logs.is_empty() {
+                return HistoriesView { window, ..HistoriesView::default() };
+            }
+            let standing = self.standing.of_cluster(&map).await;
+            let view = |(id, log): (&LogId, &Log)| {
+                let lags = standing.nodes.values().filter_map(|node| node.history_lags.get(id));
+                LogView {
+                    id: *id,
+                    log: log.clone(),
+                    earliest: histories.earliest_time(log),
+                    lag: lags.max().copied().unwrap_or_default(),
+                    waits_for: self.history.waits_for(log),
+                }
+            };
+            let sizes = standing.sizes(&map);
+            let of_volumes = histories.volumes.values().filter_map(|volume| sizes.get(&volume.keyspace));
+            let bytes = of_volumes.map(|size| size.bytes()).sum();
+            HistoriesView { window, bytes, logs: histories.logs.iter().map(view).collect() }
+        })
+    }
+
+    fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>> {
+        let entry = by.begin(None, Some(format!("window_ms={}", millis(window))));
+        Box::pin(async move {
+            let node = &self.coordinator;
+            let changed: Result<(), Failure> = match node.admission.admit(0) {
+                Ok(_admitted) => {
+                    // An older map may show this very window, although it has been changed since.
+                    self.maps.newest(&node.links).await;
+                    self.maps.change(&node.links, |map, _| Ok(map.with_history_window(window)?)).await
+                }
+                Err(failure) => Err(failure),
+            };
+            entry.finish(&changed);
+            match changed {
+                Ok(()) => Ok(self.maps.current().version.0),
+                Err(Failure { cause: Cause::Invalid(invalid), .. }) => {
+                    Err(ChangeKeyspaceError::Invalid(invalid))
+                }
+                Err(failure) => Err(ChangeKeyspaceError::Failed(failure)),
+            }
+        })
+    }
+}
