@@ -1,5 +1,6 @@
 //! Reads of the history of a keyspace (`src/history/mod.rs`). `proto/quoral/v1/history.proto` explains their fields.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,10 +10,11 @@ use super::valid::Valid;
 use super::{ChangeKeyspaceError, KvHandler};
 use crate::net::transport::BoxFuture;
 use crate::ring::histories::Log;
+use crate::ring::layout::ClusterMap;
 use crate::security::login::Caller;
 use crate::types::error::Failure;
 use crate::types::ids::{LogId, NodeId};
-use crate::types::key::Key;
+use crate::types::key::{Key, Position};
 use crate::types::log_position::{LogPosition, Shard};
 use crate::types::time::WallMs;
 use crate::version::cas::outbox::Change;
@@ -88,11 +90,36 @@ pub struct HistoriesView {
     pub logs: Vec<LogView>,
 }
 
+/// A log, and the cluster map that has it.
+pub struct FoundLog {
+    pub id: LogId,
+    pub log: Log,
+    pub map: Arc<ClusterMap>,
+}
+
+impl FoundLog {
+    /// The shard of this partition key, or all shards.
+    pub fn shards(&self, partition_key: Option<&[u8]>) -> Vec<Shard> {
+        let Some(key) = partition_key else { return self.log.all_shards().collect() };
+        let partitions = self.map.partitions;
+        vec![self.log.shard_of(partitions, partitions.of(Position::of(&self.log.name, key)))]
+    }
+}
+
 /// Serves the readers of histories.
 ///
-/// The first three calls need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They fail with
+/// Reads, seeks and drains need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They fail with
 /// [`Cause::FeedGap`](crate::types::error::Cause::FeedGap) if the log or the position is no longer kept.
 pub trait HistoryHandler: KvHandler {
+    /// Finds the log with this `id`, or else the newest one of the keyspace. It checks only the login, so the front end must tell nothing
+    /// of the log until one of the next three calls has succeeded.
+    fn find_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        keyspace: &'a str,
+        id: Option<LogId>,
+    ) -> BoxFuture<'a, Result<FoundLog, Failure>>;
+
     /// It does not wait for new changes. A position beyond the end is invalid.
     fn read_history<'a>(
         &'a self,

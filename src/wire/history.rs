@@ -1,12 +1,15 @@
-//! The positions and changes of a history as messages. A node writes them, and the command line reads them back for backups.
+//! Histories, their positions and their changes as messages. A node writes them, and the command line reads changes back for backups.
 
 use crate::api::expires_for_wire;
+use crate::api::history::{HistoriesView, LogView};
 use crate::proto;
+use crate::ring::histories::{Histories, Log, LogState};
+use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::LogId;
 use crate::types::key::Key;
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::outbox::{Change, Image, Origin};
 use crate::version::hlc::Stamp;
@@ -82,4 +85,60 @@ pub fn read_change(told: proto::HistoryChange) -> Result<(Key, Change), Invalid>
         new: read_image(told.new.unwrap_or_default())?,
     };
     Ok((Key::new(told.key, told.sort)?, change))
+}
+
+/// The name of an origin in JSON.
+pub fn origin_name(origin: proto::HistoryOrigin) -> &'static str {
+    match origin {
+        proto::HistoryOrigin::Client => "client",
+        proto::HistoryOrigin::Expiry => "expiry",
+        proto::HistoryOrigin::Transaction => "transaction",
+    }
+}
+
+/// The number that DynamoDB Streams gives the change at this position.
+pub fn sequence_number(told: proto::HistoryPosition) -> String {
+    read_position(told).sequence_number(Shard(u16::try_from(told.shard).unwrap_or(u16::MAX)))
+}
+
+/// What the cluster map says about a log. That is all but its lag, and the nodes that it waits for.
+pub fn info(histories: &Histories, id: LogId, log: &Log) -> proto::HistoryInfo {
+    let state = match log.state {
+        LogState::Enabling => "enabling",
+        LogState::Open { .. } => "open",
+        LogState::Closed { .. } => "closed",
+    };
+    let uses = [
+        (log.is_wanted, "history"),
+        (log.open_stream().is_some(), "stream"),
+        (log.recovery.is_some(), "recovery"),
+    ];
+    proto::HistoryInfo {
+        log: id.0,
+        keyspace: log.name.clone(),
+        keyspace_id: log.keyspace.0,
+        shards: log.shards.into(),
+        state: state.into(),
+        uses: uses.into_iter().filter(|(is_used, _)| *is_used).map(|(_, name)| name.to_owned()).collect(),
+        created_ms: log.created.0,
+        earliest_stamp: histories.earliest(log).map(|stamp| stamp.0),
+        earliest_ms: histories.earliest_time(log).map(|time| time.0),
+        ..Default::default()
+    }
+}
+
+/// The page and `status` judge the same message as `history list`.
+pub fn histories_status(map: &ClusterMap, view: HistoriesView) -> proto::HistoriesStatus {
+    let one = |LogView { id, log, lag, waits_for, .. }| proto::HistoryInfo {
+        lag_ms: millis(lag),
+        waits_for: waits_for.into_iter().map(|node| map.name_of(node)).collect(),
+        ..info(&map.modes.histories, id, &log)
+    };
+    let targets = map.modes.restores.values().flat_map(|restore| restore.parts.keys());
+    proto::HistoriesStatus {
+        window_ms: millis(view.window),
+        bytes: view.bytes,
+        histories: view.logs.into_iter().map(one).collect(),
+        restoring: targets.filter_map(|id| Some(map.keyspace_by_id(*id)?.name.clone())).collect(),
+    }
 }

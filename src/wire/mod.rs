@@ -6,6 +6,7 @@
 pub mod conditional;
 pub mod failure;
 pub mod history;
+pub mod history_cursor;
 pub mod kv;
 pub mod reports;
 pub mod transaction;

@@ -89,7 +89,7 @@ pub fn run(data: &[u8]) {
         _ => {
             // The bytes of this message can also be read as an update, with other fields.
             if let Ok(message) = proto::UpdateKeyspaceRequest::decode(message) {
-                match convert::keyspace_update(message) {
+                match convert::keyspace_update(message, Default::default()) {
                     Ok(KeyspaceChange::Update(name, update)) => {
                         assert_eq!(check_name("name", &name), Ok(()));
                         assert_ne!(update, KeyspaceUpdate::default());
@@ -99,7 +99,7 @@ pub fn run(data: &[u8]) {
                 }
             }
             let Ok(message) = proto::CreateKeyspaceRequest::decode(message) else { return };
-            match convert::new_keyspace(message) {
+            match convert::new_keyspace(message, Default::default()) {
                 Ok(spec) => assert_eq!(check_name("name", &spec.name), Ok(())),
                 Err(invalid) => refused(&invalid.into()),
             }

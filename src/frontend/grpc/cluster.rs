@@ -14,7 +14,8 @@ use crate::api::feed::SiteStatus;
 use crate::api::guard::{AsAdmin, AsMonitor};
 use crate::api::index::IndexView;
 use crate::api::{
-    ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, NodeView, NodeWorkersView,
+    ChangeKeyspaceError, ClusterHandler, CreateKeyspaceError, ExplainRequest, HistoryHandler, NodeView,
+    NodeWorkersView,
 };
 use crate::proto::{self, cluster_server::Cluster};
 use crate::report::top;
@@ -28,7 +29,9 @@ use crate::types::error::{Cause, Failure, Invalid, quoted};
 use crate::types::ids::MapVersion;
 use crate::types::index::Build;
 use crate::types::key::Key;
-use crate::types::policy::check_long_name;
+use crate::types::policy::{VOLUME_PREFIX, check_long_name};
+use crate::types::time::WallMs;
+use crate::wire::history::histories_status;
 use crate::wire::reports;
 
 /// The gRPC service `Cluster` of one node.
@@ -40,6 +43,10 @@ impl<H: ClusterHandler> ClusterService<H> {
     /// Makes the service that passes requests to `node`.
     pub fn new(node: Arc<H>) -> ClusterService<H> {
         ClusterService { node }
+    }
+
+    fn now(&self) -> WallMs {
+        (self.node.guard().now)().believed
     }
 
     fn monitor(&self, caller: &Caller, what: &'static str) -> Result<AsMonitor, Status> {
@@ -136,8 +143,14 @@ fn unbuilt(view: IndexView) -> impl Iterator<Item = proto::UnbuiltIndex> {
 }
 
 /// Asks all nodes how they are. The page judges the same message as the command line.
-pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::StatusResponse {
-    let (view, indexes) = tokio::join!(node.status(by), node.index_builds(by));
+pub async fn status_of(
+    node: &(impl ClusterHandler + HistoryHandler),
+    by: AsMonitor,
+) -> proto::StatusResponse {
+    let (mut view, indexes, histories) =
+        tokio::join!(node.status(by), node.index_builds(by), node.histories(by));
+    // Users see the size and the lag of the histories instead.
+    view.served.retain(|served| !served.keyspace.starts_with(VOLUME_PREFIX));
     let served = |served: Served| proto::KeyspaceService {
         size: view.sizes.get(&served.keyspace).copied().map(reports::size),
         keyspace: served.keyspace,
@@ -174,13 +187,13 @@ pub async fn status_of(node: &impl ClusterHandler, by: AsMonitor) -> proto::Stat
         restoring: view.restoring,
         sites: view.sites.into_iter().map(site_status).collect(),
         unbuilt_indexes: indexes.into_iter().flat_map(unbuilt).collect(),
-        histories: None,
+        histories: Some(histories_status(&map, histories)),
         routing_only: false,
     }
 }
 
 #[tonic::async_trait]
-impl<H: ClusterHandler> Cluster for ClusterService<H> {
+impl<H: ClusterHandler + HistoryHandler> Cluster for ClusterService<H> {
     async fn status(
         &self,
         request: Request<proto::StatusRequest>,
@@ -297,7 +310,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
     ) -> Result<Response<proto::CreateKeyspaceResponse>, Status> {
         let (call, message) = split(request)?;
         let by = self.admin(&call.caller, "create keyspace")?;
-        let request = convert::new_keyspace(message).map_err(convert::invalid)?;
+        let request = convert::new_keyspace(message, self.now()).map_err(convert::invalid)?;
         match self.node.create_keyspace(by, request).await {
             Ok((keyspace, map_version)) => Ok(Response::new(proto::CreateKeyspaceResponse {
                 keyspace: Some(convert::keyspace_info(&self.node.map(), &keyspace)),
@@ -318,7 +331,7 @@ impl<H: ClusterHandler> Cluster for ClusterService<H> {
         let (call, message) = split(request)?;
         let by = self.admin(&call.caller, "update keyspace")?;
         let if_version = message.if_version.map(MapVersion);
-        let change = convert::keyspace_update(message);
+        let change = convert::keyspace_update(message, self.now());
         let change = change.map_err(convert::invalid)?;
         let changed = self.node.change_keyspace(by, change, if_version).await;
         let (keyspace, map_version) = changed.map_err(change_status)?;

@@ -13,13 +13,16 @@ use crate::dynamodb::limits::SCHEMA_BYTES;
 use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::fields::NAME_BYTES_MIN;
 use crate::proto;
+use crate::ring::history_uses::HistoryUpdate;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::modes::ModesUpdate;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Keyspace, check_long_name, check_name};
+use crate::types::time::WallMs;
 use crate::wire::failure::{code, failure_detail};
+use crate::wire::history::info;
 use crate::wire::reports::node_repair;
 
 /// A request ends before its gRPC deadline, so that the answer still arrives. The difference is at most this
@@ -67,8 +70,21 @@ fn modes(feed: Option<bool>, restoring: Option<String>) -> Result<ModesUpdate, I
     Ok(ModesUpdate { feed, restoring, ..ModesUpdate::default() })
 }
 
-/// Validates the request for a new keyspace.
-pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspaceRequest, Invalid> {
+/// 0 shards mean the default.
+fn history(wanted: Option<bool>, shards: u32, now: WallMs) -> Result<Option<HistoryUpdate>, Invalid> {
+    if shards > 0 && wanted != Some(true) {
+        return Err(Invalid::new("history_shards", "can be given only together with `history`"));
+    }
+    Invalid::check_max("history_shards", shards as usize, limits::HISTORY_SHARDS_MAX.into(), "shards")?;
+    let shards = u16::try_from(shards).ok().filter(|shards| *shards > 0);
+    Ok(wanted.is_some().then(|| HistoryUpdate { now, shards, wanted, ..HistoryUpdate::default() }))
+}
+
+/// Validates the request for a new keyspace. A history would begin `now`.
+pub fn new_keyspace(
+    message: proto::CreateKeyspaceRequest,
+    now: WallMs,
+) -> Result<NewKeyspaceRequest, Invalid> {
     let small = |field: &str, count: u32| match u8::try_from(count) {
         Ok(0) => Ok(None),
         Ok(count) => Ok(Some(count)),
@@ -84,6 +100,7 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
         ));
     }
     let restoring = Some(message.restoring).filter(|name| !name.is_empty());
+    let history = history(message.history.then_some(true), message.history_shards, now)?;
     Ok(NewKeyspaceRequest {
         conflicts: match message.conflicts.as_str() {
             "" => Conflicts::Lww,
@@ -95,17 +112,21 @@ pub fn new_keyspace(message: proto::CreateKeyspaceRequest) -> Result<NewKeyspace
         sloppy: message.sloppy,
         ttl_ms: (message.ttl_ms > 0).then_some(message.ttl_ms),
         name: message.name,
-        modes: ModesUpdate { table, ..modes(message.feed.then_some(true), restoring)? },
+        modes: ModesUpdate { table, history, ..modes(message.feed.then_some(true), restoring)? },
     })
 }
 
 /// Validates the request for a change of a keyspace's policy.
-pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<KeyspaceChange, Invalid> {
+pub fn keyspace_update(
+    message: proto::UpdateKeyspaceRequest,
+    now: WallMs,
+) -> Result<KeyspaceChange, Invalid> {
     let small = |field: &str, count: u32| {
         let over = |_| Invalid::new(field, format!("is {count}, over the limit of {}", limits::N_MAX));
         u8::try_from(count).map_err(over)
     };
     check_long_name("name", &message.name)?;
+    let history = history(message.history, message.history_shards, now)?;
     let update = KeyspaceUpdate {
         site: None,
         r: message.r.map(|r| small("r", r)).transpose()?,
@@ -113,13 +134,13 @@ pub fn keyspace_update(message: proto::UpdateKeyspaceRequest) -> Result<Keyspace
         sloppy: message.sloppy,
         ttl_ms: message.ttl_ms.map(|ttl| (ttl > 0).then_some(ttl)),
         audit: message.audit.map(|text| text.parse()).transpose()?,
-        modes: modes(message.feed, message.restoring)?,
+        modes: ModesUpdate { history, ..modes(message.feed, message.restoring)? },
         index: None,
     };
     if update == KeyspaceUpdate::default() {
         return Err(Invalid::new(
             "update",
-            "is empty: one of r, w, sloppy, ttl_ms, audit, feed and restoring must be given",
+            "is empty: one of r, w, sloppy, ttl_ms, audit, feed, history and restoring must be given",
         ));
     }
     Ok(KeyspaceChange::Update(message.name, update))
@@ -149,6 +170,7 @@ pub fn layout_response(map: &ClusterMap) -> proto::LayoutResponse {
 
 /// Encodes a keyspace as a message. `map` says whether it is audited.
 pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceInfo {
+    let histories = &map.modes.histories;
     proto::KeyspaceInfo {
         id: keyspace.id.0,
         name: keyspace.name.clone(),
@@ -162,7 +184,7 @@ pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceIn
         feed: map.modes.feeds.contains_key(&keyspace.id),
         restoring: map.modes.restoring.get(&keyspace.id).cloned().unwrap_or_default(),
         table: map.modes.tables.get(&keyspace.id).map(|table| table.to_json()).unwrap_or_default(),
-        history: None,
+        history: histories.open_log(keyspace.id).map(|(id, log)| info(histories, id, log)),
     }
 }
 

@@ -170,10 +170,12 @@ fn builder(window: u32) -> h2::server::Builder {
     builder
 }
 
-/// Asks admission about a call to this path. Only queries and calls of the service `Kv` count against the limit on calls.
+/// Asks admission about a call to this path. Only queries, reads of histories and calls of the service `Kv` count against the limit on calls.
 fn let_in(call_admission: &Arc<CallAdmission>, client: SocketAddr, path: &str) -> Option<Arc<AdmittedCall>> {
     let reads = match path.strip_prefix("/quoral.v1.Kv/") {
-        None if path == "/quoral.v1.Indexes/Query" => Some(Reads::Scan),
+        None if matches!(path, "/quoral.v1.Indexes/Query" | "/quoral.v1.Histories/ReadHistory") => {
+            Some(Reads::Scan)
+        }
         None | Some("Session") => return Some(call_admission.enter_stream(client)),
         Some("Get") => Some(Reads::Get),
         Some("Batch" | "TransactGet") => Some(Reads::Batch),

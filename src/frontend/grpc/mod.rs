@@ -13,6 +13,7 @@ pub mod convert;
 pub mod direct;
 pub mod feed;
 pub mod goaway;
+pub mod history;
 pub mod http2;
 pub mod identity;
 pub mod incoming;

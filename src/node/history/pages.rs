@@ -19,7 +19,7 @@ use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, Mutation, Precondition};
 use crate::version::cas::receipts::Outcome;
 
-pub(super) fn no_longer_kept() -> Failure {
+pub fn no_longer_kept() -> Failure {
     let text = "the history no longer has these changes, because they are older than its window";
     Failure::with_text(Cause::FeedGap(text.into()), text)
 }

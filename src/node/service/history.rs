@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::clients::{NodeService, serve};
 use crate::api::guard::{AsAdmin, AsMonitor};
-use crate::api::history::{HistoriesView, HistoryPage, HistoryRead, LogView, Start};
+use crate::api::history::{FoundLog, HistoriesView, HistoryPage, HistoryRead, LogView, Start};
 use crate::api::valid::Valid;
 use crate::api::{ChangeKeyspaceError, HistoryHandler};
 use crate::net::transport::BoxFuture;
@@ -71,6 +71,15 @@ impl NodeService {
 }
 
 impl HistoryHandler for NodeService {
+    fn find_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        keyspace: &'a str,
+        id: Option<LogId>,
+    ) -> BoxFuture<'a, Result<FoundLog, Failure>> {
+        Box::pin(self.find_log(caller, keyspace, id))
+    }
+
     fn read_history<'a>(
         &'a self,
         caller: &'a Caller,

@@ -46,6 +46,7 @@ mod changes;
 pub mod clients;
 pub mod feed;
 mod history;
+mod history_names;
 mod index;
 mod offers;
 pub mod operators;

@@ -33,7 +33,7 @@ use super::problem::Problem;
 use super::query::Query;
 use crate::api::page::PageHandler;
 use crate::api::top::ClusterTop;
-use crate::api::{ClusterHandler, ExplainRequest, ReplicaView};
+use crate::api::{ClusterHandler, ExplainRequest, HistoryHandler, ReplicaView};
 use crate::report::top;
 use crate::security::login::{Caller, Identity};
 use crate::telemetry::history::ClusterHistory;
@@ -53,7 +53,7 @@ struct Page<N> {
 }
 
 /// The routes `/` and `/page/…`.
-pub fn router<N: ClusterHandler + PageHandler>(node: Arc<N>, hosts: OwnHosts) -> Router {
+pub fn router<N: ClusterHandler + HistoryHandler + PageHandler>(node: Arc<N>, hosts: OwnHosts) -> Router {
     let page =
         Page { node, hosts, history: Mutex::default(), snapshot: Shared::empty(), top: Shared::empty() };
     Router::new()
@@ -85,7 +85,7 @@ fn answer(json: impl Into<Bytes>) -> Response {
     ([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], body).into_response()
 }
 
-async fn cluster<N: ClusterHandler + PageHandler>(
+async fn cluster<N: ClusterHandler + HistoryHandler + PageHandler>(
     State(page): State<Arc<Page<N>>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::shared::lifetime;
 use crate::api::guard::AsMonitor;
 use crate::api::page::PageHandler;
-use crate::api::{ClusterHandler, NodeWorkersView};
+use crate::api::{ClusterHandler, HistoryHandler, NodeWorkersView};
 use crate::frontend::grpc::cluster::status_of;
 use crate::frontend::grpc::plan::staged_change;
 use crate::proto;
@@ -27,7 +27,7 @@ const RING_SEGMENTS: usize = 256;
 
 /// Asks all nodes. `history` has what earlier calls have gathered.
 pub async fn gather(
-    node: &(impl ClusterHandler + PageHandler),
+    node: &(impl ClusterHandler + HistoryHandler + PageHandler),
     by: AsMonitor,
     history: &mut ClusterHistory,
 ) -> Value {
@@ -46,6 +46,7 @@ pub async fn gather(
         });
         (view.node.to_string(), details)
     };
+    let shown = map.keyspaces.iter().filter(|keyspace| !keyspace.is_volume());
     let staged = map.plans.staged.iter().map(|change| staged_change(&map, change));
     let notes = notes::by_topic(&status).into_iter().filter(|(_, lines)| !lines.is_empty());
     let proofs = || status.proved_ms.iter().filter_map(|at_ms| proved(*at_ms));
@@ -59,7 +60,7 @@ pub async fn gather(
         ("now_ms", status.now_ms.into()),
         ("refresh_ms", json!(lifetime(&map).as_millis())),
         ("details", workers.iter().map(details).collect()),
-        ("policies", map.keyspaces.iter().map(|of| (of.name.clone(), policy(&map, of))).collect()),
+        ("policies", shown.map(|of| (of.name.clone(), policy(&map, of))).collect()),
         (
             "staged",
             staged.map(|of| json!({ "name": of.name, "change": of.change, "detail": of.detail })).collect(),
