@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
-use crate::api::{GetRequest, Idempotency, IndexHandler, Operation, WriteRequest, valid};
+use crate::api::{GetRequest, HistoryHandler, Idempotency, IndexHandler, Operation, WriteRequest, valid};
 use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
 use crate::frontend::http::body::{BodyLimits, RequestBody};
 use crate::frontend::http::problem::Problem;
@@ -20,9 +20,14 @@ use crate::types::key::Key;
 use crate::types::limits::TIMEOUT_MAX;
 use crate::types::policy::{Conflicts, Level};
 
+/// All that these routes need of a node.
+pub trait HttpHandler: IndexHandler + HistoryHandler {}
+
+impl<H: IndexHandler + HistoryHandler> HttpHandler for H {}
+
 /// A request whose login and origin were accepted.
 pub struct HttpCall {
-    pub node: Arc<dyn IndexHandler>,
+    pub node: Arc<dyn HttpHandler>,
     pub admission: Arc<CallAdmission>,
     pub caller: Caller,
     pub keyspace: String,

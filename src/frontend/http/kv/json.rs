@@ -99,7 +99,8 @@ impl Json {
         }
     }
 
-    fn field(&mut self, name: &str, bytes: Bytes) {
+    /// Appends a field. Bytes that are not UTF-8 are in base64, and the name then ends in `_b64`.
+    pub fn field(&mut self, name: &str, bytes: Bytes) {
         let is_utf8 = str::from_utf8(&bytes).is_ok();
         self.raw("\"").raw(name).raw(if is_utf8 { "\":\"" } else { "_b64\":\"" });
         self.strings.push_back(Waiting { at: self.frame.len(), bytes, is_utf8 });

@@ -13,6 +13,7 @@ mod batch;
 mod call;
 mod etag;
 mod headers;
+mod history;
 mod indexes;
 mod json;
 mod key;
@@ -29,12 +30,12 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 
 use self::call::HttpCall;
+pub use self::call::HttpHandler;
 use super::body::RequestBody;
 use super::origin::OwnHosts;
 use super::permit::ClientPermit;
 use super::problem::Problem;
 use super::query::{Query, percent_decoded};
-use crate::api::IndexHandler;
 use crate::frontend::admission::CallAdmission;
 use crate::security::login::Caller;
 use crate::types::limits::BATCH_BYTES;
@@ -43,13 +44,14 @@ use crate::version::record::Payload;
 
 const PREFIX: &str = "/v1/";
 /// What may follow the name of a keyspace in a path.
-const SUFFIXES: [&str; 3] = [indexes::SUFFIX, transaction::WRITE_SUFFIX, transaction::READ_SUFFIX];
+const SUFFIXES: [&str; 4] =
+    [history::SUFFIX, indexes::SUFFIX, transaction::WRITE_SUFFIX, transaction::READ_SUFFIX];
 const OPENAPI_PATH: &str = "/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
 /// The routes for keys.
 pub struct KvApi {
-    node: Arc<dyn IndexHandler>,
+    node: Arc<dyn HttpHandler>,
     admission: Arc<CallAdmission>,
     hosts: OwnHosts,
     permits: Arc<Semaphore>,
@@ -58,7 +60,7 @@ pub struct KvApi {
 impl KvApi {
     /// At most `permits` connections use these routes at a time.
     pub fn new(
-        node: Arc<dyn IndexHandler>,
+        node: Arc<dyn HttpHandler>,
         admission: Arc<CallAdmission>,
         hosts: OwnHosts,
         permits: usize,
@@ -129,6 +131,14 @@ impl KvApi {
                 (Method::PUT, Some(name)) => indexes::create(call(indexes::CREATE_PARAMETERS)?, name).await,
                 (Method::DELETE, Some(name)) => indexes::drop(call(&[])?, name).await,
                 (_, Some(_)) => Ok(only("PUT, DELETE")),
+                (_, None) => Ok(only("GET, HEAD")),
+            },
+            Some(history::SUFFIX) => match (method, key) {
+                (Method::GET | Method::HEAD, None) => history::page(call(history::PARAMETERS)?).await,
+                (_, Some(_)) => Err(Problem::new(
+                    StatusCode::BAD_REQUEST,
+                    "path: a history takes its key as the parameter key",
+                )),
                 (_, None) => Ok(only("GET, HEAD")),
             },
             Some(_) if key.is_some() => Err(Problem::new(
@@ -213,6 +223,7 @@ mod tests {
             ("/v1/{keyspace}", "post", batch::PARAMETERS),
             ("/v1/{keyspace}:transact", "post", transaction::PARAMETERS),
             ("/v1/{keyspace}:transact-get", "post", transaction::PARAMETERS),
+            ("/v1/{keyspace}:history", "get", history::PARAMETERS),
             ("/v1/{keyspace}:indexes", "get", indexes::LIST_PARAMETERS),
             ("/v1/{keyspace}:indexes/{name}", "put", indexes::CREATE_PARAMETERS),
         ] {

@@ -1,0 +1,196 @@
+//! `GET /v1/KEYSPACE:history`: the next changes of a keyspace's history.
+//!
+//! An answer reads one shard after another until it is full. Its cursor has the shards that were read last at its end, so a busy shard
+//! can't keep the others from their turn.
+
+use std::num::NonZeroUsize;
+
+use axum::response::Response;
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::answer;
+use super::call::HttpCall;
+use super::json::Json;
+use crate::api::history::{FoundLog, HistoryRead, Start};
+use crate::frontend::admission::{Reads, hold};
+use crate::frontend::grpc::history::{only, seek_all};
+use crate::frontend::http::problem::Problem;
+use crate::frontend::http::query::parse_millis;
+use crate::proto::{HistoryChange, HistoryImage, HistoryPosition};
+use crate::text::escape::excerpt;
+use crate::types::error::{Failure, Invalid};
+use crate::types::ids::LogId;
+use crate::types::key::check_partition_key;
+use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
+use crate::types::time::WallMs;
+use crate::wire::history::{change, origin_name, position, read_position, read_shard, sequence_number};
+use crate::wire::history_cursor;
+
+pub const SUFFIX: &str = ":history";
+pub const PARAMETERS: &[&str] = &["from", "cursor", "key", "limit", "b64", "timeout"];
+
+/// What the request asks for, besides its start.
+struct Wanted {
+    key: Option<Bytes>,
+    most: usize,
+    deadline: Instant,
+}
+
+/// The content of one answer.
+struct Gathered {
+    changes: Vec<HistoryChange>,
+    bytes: usize,
+    cursor: Vec<HistoryPosition>,
+    is_at_end: bool,
+    is_closed: bool,
+}
+
+pub async fn page(call: HttpCall) -> Result<Response, Problem> {
+    let limit: Option<NonZeroUsize> = call.query.parsed("limit", "a whole number above 0")?;
+    let wanted = Wanted {
+        key: call.key_part("key")?,
+        most: limit.map_or(usize::MAX, NonZeroUsize::get).min(SCAN_PAGE_ITEMS),
+        deadline: Instant::now() + call.timeout()?,
+    };
+    // An empty key is refused, so a variable that is not set can't widen the read to the whole keyspace.
+    if let Some(key) = &wanted.key {
+        check_partition_key(key)?;
+    }
+    let start = start(&call)?;
+    let cursor = call.query.text("cursor")?.map(read_cursor).transpose()?;
+    let admitted = call.admit(Some(Reads::Scan))?;
+    let log = cursor.as_ref().map(|cursor| LogId(cursor[0].log));
+    let found = call.node.find_history(&call.caller, &call.keyspace, log).await?;
+    let from = match cursor {
+        Some(cursor) => check_cursor(&call, &found, &wanted, cursor)?,
+        None => begin(&call, &found, &wanted, start).await?,
+    };
+    let Gathered { changes, bytes, cursor, is_at_end, is_closed } = gather(&call, &wanted, from).await?;
+    let held = hold(&*call.node, Some(&admitted), bytes)?;
+    let answer = answer::json(&*call.node, bytes, held, move |json| {
+        json.raw(r#""changes":"#).array(changes, write_change);
+        json.raw(r#","cursor":"#).value(&history_cursor::write(&cursor));
+        json.raw(r#","at_end":"#).value(&is_at_end).raw(r#","closed":"#).value(&is_closed);
+    });
+    Ok(answer.await?)
+}
+
+/// The parameter `from`. A cursor wins over it, so that a loop can keep its URL.
+fn start(call: &HttpCall) -> Result<Start, Invalid> {
+    let text = call.query.text("from")?.unwrap_or("start");
+    let now = (call.node.guard().now)().believed;
+    match (text, text.parse::<u64>(), parse_millis("from", text.as_bytes())) {
+        ("start", ..) => Ok(Start::Oldest),
+        ("now", ..) => Ok(Start::End),
+        (_, Ok(time), _) => Ok(Start::Time(WallMs(time))),
+        (_, _, Ok(ago)) => Ok(Start::Time(WallMs(now.0.saturating_sub(ago)))),
+        _ => {
+            let expected = "start, now, how long ago, such as 10m, or milliseconds since 1970";
+            Err(Invalid::new("from", format!("is \"{}\", must be {expected}", excerpt(text.as_bytes()))))
+        }
+    }
+}
+
+fn read_cursor(text: &str) -> Result<Vec<HistoryPosition>, Invalid> {
+    history_cursor::read(text).ok_or_else(|| Invalid::new("cursor", "must be that of an earlier answer"))
+}
+
+fn check_cursor(
+    call: &HttpCall,
+    found: &FoundLog,
+    wanted: &Wanted,
+    cursor: Vec<HistoryPosition>,
+) -> Result<Vec<HistoryPosition>, Invalid> {
+    if found.log.name != call.keyspace {
+        return Err(Invalid::new("cursor", "belongs to another keyspace"));
+    }
+    let shards = found.shards(wanted.key.as_deref());
+    history_cursor::of_shards(
+        "cursor",
+        cursor,
+        &Vec::from_iter(shards.iter().map(|shard| u32::from(shard.0))),
+    )
+}
+
+/// It drains first, so that a client finds the write that it has just made.
+async fn begin(
+    call: &HttpCall,
+    found: &FoundLog,
+    wanted: &Wanted,
+    start: Start,
+) -> Result<Vec<HistoryPosition>, Failure> {
+    let left = || wanted.deadline.saturating_duration_since(Instant::now());
+    let shards = found.shards(wanted.key.as_deref());
+    let mut all = call.node.drain_history(&call.caller, found.id, only(&shards), left()).await?;
+    if start != Start::End {
+        all = seek_all(&*call.node, &call.caller, found.id, &shards, start, left()).await?;
+    }
+    Ok(shards.into_iter().zip(all).map(|(shard, at)| position(found.id, shard, at)).collect())
+}
+
+async fn gather(call: &HttpCall, wanted: &Wanted, from: Vec<HistoryPosition>) -> Result<Gathered, Failure> {
+    let left = || wanted.deadline.saturating_duration_since(Instant::now());
+    // A further shard needs this much time, or its read could fail an answer that has changes already.
+    let needed = left() / 2;
+    let mut all = Gathered { changes: Vec::new(), bytes: 0, cursor: from, is_at_end: true, is_closed: true };
+    for turn in 0..all.cursor.len() {
+        let is_full = all.changes.len() >= wanted.most || all.bytes >= SCAN_PAGE_BYTES;
+        if turn > 0 && (is_full || left() < needed) {
+            return Ok(Gathered { is_at_end: false, is_closed: false, ..all });
+        }
+        let from = all.cursor[0];
+        let (log, shard) = (LogId(from.log), read_shard("cursor", from)?);
+        let read = HistoryRead {
+            log,
+            shard,
+            from: read_position(from),
+            until: None,
+            partition_key: wanted.key.clone(),
+            most: wanted.most - all.changes.len(),
+            timeout: left(),
+        };
+        let page = call.node.read_history(&call.caller, read.validate()?).await?;
+        all.cursor[0] = position(log, shard, page.next);
+        all.cursor.rotate_left(1);
+        all.bytes += page.bytes();
+        all.is_at_end &= page.is_at_end;
+        all.is_closed &= page.is_closed;
+        for (at, key, one) in page.changes {
+            all.changes.push(change(position(log, shard, at), &key, one));
+        }
+    }
+    Ok(all)
+}
+
+/// The fields are those of `quoral history show -o json`, but an empty sort key is left out, as in all rows.
+fn write_change(json: &mut Json, change: HistoryChange) {
+    let origin = origin_name(change.origin());
+    let (old, new) = (change.old.unwrap_or_default(), change.new.unwrap_or_default());
+    json.raw("{").field("key", change.key);
+    if !change.sort.is_empty() {
+        json.raw(",").field("sort", change.sort);
+    }
+    json.raw(r#","sequence_number":"#).value(&sequence_number(change.position.unwrap_or_default()));
+    json.raw(r#","time_ms":"#).value(&change.time_ms).raw(r#","origin":"#).value(&origin);
+    json.raw(r#","stamp":"#).value(&new.stamp.to_string());
+    write_image(json.raw(r#","old":"#), old);
+    write_image(json.raw(r#","new":"#), new);
+    json.raw("}");
+}
+
+fn write_image(json: &mut Json, image: HistoryImage) {
+    let Some(sibling) = image.value else {
+        json.raw("null");
+        return;
+    };
+    json.raw("{").field("value", sibling.value);
+    json.raw(r#","stamp":"#).value(&sibling.stamp.to_string());
+    if !sibling.r#type.is_empty() {
+        json.raw(r#","type":"#).value(&sibling.r#type);
+    }
+    if sibling.expires_at_ms > 0 {
+        json.raw(r#","expires_at_ms":"#).value(&sibling.expires_at_ms);
+    }
+    json.raw("}");
+}
