@@ -206,10 +206,14 @@ fn with_names(command: Command, parent: &str, global: &Arc<Global>) -> Command {
     let verb = command.get_name().to_owned();
     let add = |argument: clap::Arg| {
         let names = match (parent, &*verb, argument.get_id().as_str()) {
-            (_, _, "keyspace") | ("keyspace", "show" | "update" | "drop", "name") => Names::Keyspaces,
+            (_, _, "keyspace") | ("keyspace" | "history", "show" | "update" | "drop", "name") => {
+                Names::Keyspaces
+            }
             ("cluster", _, "node" | "old" | "new") | (_, "workers", "node") => Names::Nodes,
             ("user", "show" | "remove" | "grant" | "revoke", "name") | ("token", _, "name") => Names::Users,
             ("user", _, "read" | "write") => Names::Keyspaces,
+            // These would be the keys of --keyspace.
+            ("history", _, "key") => return argument,
             (_, _, "key") => Names::Keys,
             _ => return argument,
         };

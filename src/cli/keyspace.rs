@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::global::{Global, parse_duration, whole};
+use super::history::switch::{HistoryArgs, tell_other_uses};
 use super::mirrored;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{self, not_found};
@@ -13,6 +14,7 @@ use crate::cli::columns;
 use crate::clock::{Clock as _, SystemClock};
 use crate::dynamodb::table::Table;
 use crate::proto;
+use crate::report::histories::info_json;
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::Applied;
 use crate::types::limits::N_MAX;
@@ -31,6 +33,7 @@ use crate::types::units;
   quoral keyspace update carts --sloppy true --if-version 7
   quoral keyspace update carts --audit writes
   quoral keyspace update carts --feed
+  quoral keyspace update shop --history
   quoral keyspace drop carts --yes")]
 pub enum KeyspaceVerb {
     /// Create a keyspace; exits 4 if the name is taken.
@@ -83,6 +86,11 @@ pub struct UpdateArgs {
     /// Switch the feed off; its cursors can't be used again.
     #[arg(long)]
     no_feed: bool,
+    #[command(flatten)]
+    history: HistoryArgs,
+    /// Stop keeping the changes; those so far stay for the window.
+    #[arg(long, conflicts_with_all = ["history", "shards"])]
+    no_history: bool,
     /// Open a keyspace that a restore has left closed.
     ///
     /// Keys may be missing, and that restore can't go on afterwards.
@@ -157,9 +165,11 @@ pub struct CreateArgs {
     /// Keep a feed of changes, for watch and incremental backups.
     #[arg(long)]
     feed: bool,
+    #[command(flatten)]
+    history: HistoryArgs,
     /// Create an empty DynamoDB table with the schema of this one.
     ///
-    /// It gets the same keys, indexes, TTL, tags, n and feed. Rights, the audit setting and deletion protection are not copied.
+    /// It gets the same keys, indexes, TTL, tags, n and feed. Rights, the history, the audit setting and deletion protection are not copied.
     #[arg(long, value_name = "TABLE", conflicts_with_all = ["conflicts", "r", "w", "sloppy", "ttl"])]
     like: Option<String>,
 }
@@ -194,8 +204,8 @@ impl CreateArgs {
         };
         let mut request = proto::CreateKeyspaceRequest {
             feed: self.feed,
-            history: false,
-            history_shards: 0,
+            history: self.history.history,
+            history_shards: self.history.shards.unwrap_or(0),
             restoring: String::new(),
             table: String::new(),
             name: self.name,
@@ -220,7 +230,9 @@ impl CreateArgs {
                 async move { cluster.create_keyspace(request).await }
             })
             .await?;
-        show(global, &check_feed(in_answer(answer.keyspace)?, self.feed, "was created")?)
+        let keyspace = check_feed(in_answer(answer.keyspace)?, self.feed, "was created")?;
+        self.history.check(&keyspace, "was created")?;
+        show(global, &keyspace)
     }
 }
 
@@ -239,23 +251,37 @@ fn schema_like(model: &proto::KeyspaceInfo) -> Result<Table, CliError> {
 
 impl UpdateArgs {
     async fn run(self, global: &Global) -> CliResult {
-        let UpdateArgs { name, n, r, w, sloppy, ttl, audit, feed, no_feed, open, if_version } = self;
+        let UpdateArgs {
+            name,
+            n,
+            r,
+            w,
+            sloppy,
+            ttl,
+            audit,
+            feed,
+            no_feed,
+            history,
+            no_history,
+            open,
+            if_version,
+        } = self;
         if let Some(n) = n {
             return Err(CliError::usage(format!(
                 "--n: the number of replicas moves data, so it has a command of its own: quoral cluster replicas {name} {n}"
             )));
         }
-        let has_mode = feed || no_feed || open;
+        let has_mode = feed || no_feed || history.history || no_history || open;
         if !has_mode && r.is_none() && w.is_none() && sloppy.is_none() && ttl.is_none() && audit.is_none() {
             return Err(CliError::usage(
-                "keyspace update: one of --r, --w, --sloppy, --ttl, --audit, --feed, --no-feed and --open must be given",
+                "keyspace update: one of --r, --w, --sloppy, --ttl, --audit, --feed, --no-feed, --history, --no-history and --open must be given",
             ));
         }
         let ttl_ms = ttl.map(|ttl| ttl.0);
         let request = proto::UpdateKeyspaceRequest {
             feed: (feed || no_feed).then_some(feed),
-            history: None,
-            history_shards: 0,
+            history: (history.history || no_history).then_some(history.history),
+            history_shards: history.shards.unwrap_or(0),
             restoring: open.then(String::new),
             name,
             r,
@@ -273,7 +299,12 @@ impl UpdateArgs {
             })
             .await
             .map_err(|error| of_older_node(not_found(error)))?;
-        show(global, &check_feed(in_answer(answer.keyspace)?, feed, "is still")?)
+        let keyspace = check_feed(in_answer(answer.keyspace)?, feed, "is still")?;
+        history.check(&keyspace, "is still")?;
+        if no_history {
+            tell_other_uses(&keyspace);
+        }
+        show(global, &keyspace)
     }
 }
 
@@ -282,7 +313,8 @@ impl DropArgs {
         let DropArgs { name, yes, if_version } = self;
         // A keyspace that is not in the list is no error here: the node's map may be old, or the caller may lack the
         // right to see it. The requests below report the proper error.
-        if let Some(keyspace) = list(global).await?.keyspaces.iter().find(|keyspace| keyspace.name == name)
+        let listed = list(global).await?.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
+        if let Some(keyspace) = &listed
             // The node refuses to drop `default` anyway, unless a restore has closed it.
             && (name != DEFAULT_KEYSPACE || !keyspace.restoring.is_empty())
             && let Some(objection) = mirrored::objection(&global.client()?, keyspace).await?
@@ -312,6 +344,11 @@ impl DropArgs {
         } else {
             let name = dropped.name;
             output::note(format!("keyspace {name:?} is dropped; the nodes delete its records now"));
+            if listed.is_some_and(|keyspace| keyspace.history.is_some()) {
+                output::note(
+                    "its history keeps old and new values for the window: see `quoral history list`",
+                );
+            }
         }
         Ok(Exit::Done)
     }
@@ -378,6 +415,7 @@ fn to_json(keyspace: &proto::KeyspaceInfo) -> Value {
         "ttl_ms": if keyspace.ttl_ms == 0 { Value::Null } else { keyspace.ttl_ms.into() },
         "audit": audit(keyspace),
         "feed": keyspace.feed,
+        "history": keyspace.history.as_ref().map(info_json),
         "restoring": (!keyspace.restoring.is_empty()).then_some(&keyspace.restoring),
         "dynamodb": !keyspace.table.is_empty(),
     })
@@ -412,6 +450,11 @@ fn to_text(keyspaces: &[proto::KeyspaceInfo]) -> String {
     };
     add_if_used("AUDIT", "off", audit);
     add_if_used("FEED", "no", |keyspace| if keyspace.feed { "yes" } else { "no" });
+    add_if_used("HISTORY", "no", |keyspace| match keyspace.history.as_ref().map(|of| of.state.as_str()) {
+        None => "no",
+        Some("open") => "yes",
+        Some(state) => state,
+    });
     add_if_used("DYNAMODB", "no", |keyspace| if keyspace.table.is_empty() { "no" } else { "yes" });
     add_if_used("RESTORING", "no", |keyspace| if keyspace.restoring.is_empty() { "no" } else { "yes" });
     columns::table(&head, &rows)
@@ -445,7 +488,7 @@ mod tests {
         let json = to_json(&keyspace);
         let expected = json!({
             "conflicts": "siblings", "id": 2, "n": 3, "name": "carts", "r": 2, "sloppy": true,
-            "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "restoring": null, "dynamodb": false,
+            "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "history": null, "restoring": null, "dynamodb": false,
         });
         assert_eq!(json, expected);
         assert_eq!(

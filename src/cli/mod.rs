@@ -49,6 +49,7 @@ pub mod shell;
 pub mod signals;
 pub mod site;
 pub mod status;
+mod stdout;
 pub mod systemd;
 pub mod top;
 pub mod touch;

@@ -162,17 +162,19 @@ pub fn value_text(sibling: &proto::Sibling) -> String {
 /// the value has a time to live, and `type` if it is a collection. A stamp is a string of digits, because jq, browsers
 /// and others read numbers above 2^53 as floating point and round them.
 pub fn siblings_json(siblings: &[proto::Sibling]) -> Value {
-    let one = |sibling: &proto::Sibling| {
-        let mut object = Map::new();
-        output::insert_bytes(&mut object, "value", &sibling.value);
-        object.insert("stamp".into(), sibling.stamp.to_string().into());
-        if !sibling.r#type.is_empty() {
-            object.insert("type".into(), sibling.r#type.clone().into());
-        }
-        if sibling.expires_at_ms > 0 {
-            object.insert("expires_at_ms".into(), sibling.expires_at_ms.into());
-        }
-        Value::Object(object)
-    };
-    siblings.iter().map(one).collect()
+    siblings.iter().map(sibling_json).collect()
+}
+
+/// One element of [`siblings_json`].
+pub fn sibling_json(sibling: &proto::Sibling) -> Value {
+    let mut object = Map::new();
+    output::insert_bytes(&mut object, "value", &sibling.value);
+    object.insert("stamp".into(), sibling.stamp.to_string().into());
+    if !sibling.r#type.is_empty() {
+        object.insert("type".into(), sibling.r#type.clone().into());
+    }
+    if sibling.expires_at_ms > 0 {
+        object.insert("expires_at_ms".into(), sibling.expires_at_ms.into());
+    }
+    Value::Object(object)
 }

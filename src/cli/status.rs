@@ -15,6 +15,7 @@ use self::rates::Rates;
 use super::client::Client;
 use super::columns::{self, WIDTH, show_size};
 use super::global::Global;
+use super::history::list::size_line;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::who_am_i;
 use crate::proto;
@@ -236,7 +237,9 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
         false => columns::table_within(WIDTH, &head[..8], &rows),
     };
     let mut text = columns::wrap(WIDTH, &verdict::text(status)) + &table + rates;
-    let facts = [size_lines(status, is_wide), sites::summary(status), backups_line(status, is_wide)];
+    let histories = status.histories.as_ref().filter(|all| !all.histories.is_empty()).map(size_line);
+    let facts =
+        [size_lines(status, is_wide), histories, sites::summary(status), backups_line(status, is_wide)];
     for line in notes::text(status).lines().chain(facts.iter().flatten().flat_map(|fact| fact.lines())) {
         text += &columns::wrap(WIDTH, line);
     }

@@ -5,7 +5,6 @@
 //! 2. A signal ends the command, also while nobody reads its output.
 
 mod lines;
-mod stdout;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -15,13 +14,13 @@ use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::lines::{Cursors, Lines};
-use self::stdout::Stdout;
 use super::global::Global;
 use super::number_keys::{self, KeyFormat};
 use super::outage::Outage;
 use super::output::{self, CliError, CliResult, Exit, note};
 use super::request::arg_bytes;
 use super::signals::Signals;
+use super::stdout::{self, LAST_LINES_WITHIN, Stdout};
 use crate::proto::{WatchFrom, WatchRequest};
 use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
@@ -30,8 +29,6 @@ use crate::types::key::check_partition_key;
 const TELL_AFTER: Duration = Duration::from_secs(3);
 /// A failed handshake or login is reported at once, so the next attempt must wait.
 const PAUSE_WHEN_DENIED: Duration = Duration::from_millis(500);
-/// After a signal, the reader of stdout has this long to take the lines that are on their way.
-const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Print the changes of a keyspace or of one key, until Ctrl-C.
 ///

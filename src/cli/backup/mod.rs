@@ -17,7 +17,7 @@ mod round;
 mod save;
 mod store_args;
 mod terminal;
-mod times;
+pub mod times;
 mod users;
 mod verify;
 mod waits;

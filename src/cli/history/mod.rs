@@ -1,12 +1,16 @@
 //! `history`: shows the changes that keyspaces keep, and sets for how long they do. `src/history/mod.rs` has the protocol.
 
 mod keep;
-mod list;
+mod lines;
+pub mod list;
+pub mod merge;
 pub mod shards;
+mod show;
+pub mod switch;
 
 use clap::Subcommand;
 
-use super::global::Global;
+use super::global::{Global, block_on};
 use super::output::CliResult;
 
 /// Read the changes of a keyspace, and restore it to any second.
@@ -14,9 +18,11 @@ use super::output::CliResult;
 /// The keyspace must be cas, and needs a history: `quoral keyspace update NAME --history`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
+  quoral history show orders --from 10m
   quoral history list
   quoral history keep 3d")]
 pub enum HistoryVerb {
+    Show(show::ShowArgs),
     /// List the histories, with their windows, lags and size.
     List,
     Keep(keep::KeepArgs),
@@ -25,6 +31,7 @@ pub enum HistoryVerb {
 impl HistoryVerb {
     pub fn run(self, global: &Global) -> CliResult {
         match self {
+            HistoryVerb::Show(args) => block_on(args.run(global)),
             HistoryVerb::List => global.run(list::run(global)),
             HistoryVerb::Keep(args) => global.run(args.run(global)),
         }

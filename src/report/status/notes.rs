@@ -64,7 +64,7 @@ fn level_line(status: &proto::StatusResponse) -> String {
 fn closed_line(status: &proto::StatusResponse, name: &str) -> String {
     let is_from_history = status.histories.iter().flat_map(|all| &all.restoring).any(|target| target == name);
     let advice = match is_from_history {
-        true => "the nodes fill it from a history",
+        true => "`quoral history restore` shows its progress",
         false => "if `quoral backup restore` was stopped, run it again",
     };
     format!("keyspace {} is closed until its restore is complete; {advice}\n", printable(name))

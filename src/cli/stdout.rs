@@ -1,6 +1,7 @@
-//! Prints from another thread, so that a full pipe holds up neither signals nor the connection to the node.
+//! Prints the changes of `watch` and `history show` from another thread, so that a full pipe holds up neither signals nor the connection to the node.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::Interest;
@@ -8,6 +9,9 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
 use crate::cli::output::{self, CliError};
+
+/// After a signal, the reader of stdout has this long to take the lines that are on their way.
+pub const LAST_LINES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Knows up to which cursor the changes are printed.
 #[derive(Default)]
