@@ -21,7 +21,7 @@ const HEADLINES = { good: "Healthy", note: "Healthy", busy: "Work in progress", 
 const REASONS_SHOWN = 12;
 /** The same age as in the alert QuoralBackupOld. */
 const OLD_BACKUP_MS = 26 * 3_600_000;
-/** The same lag as in the verdict, and in the alert QuoralSiteBehind. */
+/** The same lag as in the verdict, and in the alerts QuoralSiteBehind and QuoralHistoryLags. */
 const FAR_BEHIND_MS = 60_000;
 /** The same time as in the alert QuoralDiskFillsSoon. */
 const FULL_SOON_MS = 2 * 86_400_000;
@@ -164,7 +164,8 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
     },
     notes.restores && {
       topic: "restores", level: "busy", title: `${are(restoring.map((name) => ({ name })))} closed for a restore`,
-      advice: "If `quoral backup restore` was stopped, run it again.",
+      advice: notes.restores.some((line) => line.includes("backup restore"))
+        ? "If `quoral backup restore` was stopped, run it again." : "`quoral history restore` shows its progress.",
     },
     notes.indexes && {
       topic: "indexes", level: waiting ? "warn" : "busy",
@@ -200,6 +201,24 @@ function ofSites({ status: { sites }, notes }) {
   ];
 }
 
+/** @param {Snapshot} data @returns {Candidates} */
+function ofHistories({ status, notes }) {
+  const histories = status.history?.histories ?? [];
+  const lag = Math.max(0, ...histories.map((history) => history.lag_ms));
+  const missing = [...new Set(histories.flatMap((history) => history.waits_for))].map((name) => ({ name }));
+  return [
+    notes.history_lags && {
+      topic: "history_lags", level: lag > FAR_BEHIND_MS ? "warn" : "note", section: "A history lags",
+      title: `A history lags by ${duration(lag)}`, advice: "Bring all nodes back, and check their disks and their load.",
+    },
+    notes.enablings && {
+      topic: "enablings", level: missing.length ? "warn" : "busy", section: "A history lags",
+      title: missing.length ? `Switching a history on waits for ${names(missing)}` : "A history is being switched on",
+      advice: missing.length ? "This needs all nodes." : "Nothing to do. Clients are served meanwhile.",
+    },
+  ];
+}
+
 /** @param {Snapshot} data @param {Finding} finding */
 function row(data, { topic, level, title, advice, section, why = data.notes[topic] ?? [] }) {
   const lines = why.length > REASONS_SHOWN ? [...why.slice(0, REASONS_SHOWN), `and ${number(why.length - REASONS_SHOWN)} more`] : why;
@@ -211,7 +230,7 @@ function row(data, { topic, level, title, advice, section, why = data.notes[topi
 
 /** @param {Snapshot} data */
 export function verdict(data) {
-  const findings = [ofRequests, ofNodes, ofDisks, ofCluster, ofSites].flatMap((find) => find(data)).filter((finding) => !!finding);
+  const findings = [ofRequests, ofNodes, ofDisks, ofCluster, ofSites, ofHistories].flatMap((find) => find(data)).filter((finding) => !!finding);
   findings.sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
   const level = findings.find((finding) => finding.level !== "note")?.level ?? "good";
   const [first, ...rest] = data.verdict.split(/(?<=\.) /);

@@ -1,7 +1,7 @@
 // The table of keyspaces. Those that refuse requests come first, and internal ones last.
 
 /** @import { Level, Policy, Snapshot, Status } from "./types.js" */
-import { badge, cut, h, more, table } from "./dom.js";
+import { badge, cut, h, more, muted, table } from "./dom.js";
 import { compareNames, count, duration, number, percent, size } from "./format.js";
 import { LEVELS } from "./nodes.js";
 
@@ -41,18 +41,28 @@ export function keyspaceTable({ status, policies }, filter, showsAll) {
   const lags = (keyspace) => status.sites.filter((site) => site.keyspace === keyspace)
     .map((site) => `${site.name} ${duration(site.lag_ms)} (incoming ${duration(site.incoming_lag_ms)})`);
   const hasSites = status.sites.length > 0;
+  const { window_ms = 0, bytes = 0, histories = [] } = status.history ?? {};
+  /** @param {string} keyspace */
+  const historyOf = (keyspace) => {
+    const history = histories.find((of) => of.keyspace === keyspace && of.state !== "closed");
+    return history?.state === "open" ? `lag ${duration(history.lag_ms)}` : history?.state ?? "–";
+  };
+  const hasHistories = histories.length > 0;
   const rows = found.slice(0, showsAll ? Infinity : SHOWN).map(({ name, stored, policy, state }) => [
     cut(name), badge(...state), kindOf(policy), policy && `${policy.n} / ${policy.r} / ${policy.w}`,
     optionsOf(policy),
     number(stored?.live_rows), number(stored?.dead_rows), stored ? size(stored.live_bytes + stored.dead_bytes) : "–",
     backups.get(name) ?? (policy?.internal ? "not needed" : "never"),
     ...hasSites ? [lags(name).join(", ") || "–"] : [],
+    ...hasHistories ? [historyOf(name)] : [],
   ]);
   return [
     table("Keyspaces", [
       "Keyspace", "State", "Kind", ["n / r / w", "number"], "Options",
       ["Live rows", "number wide"], ["Dead rows", "number wide"], ["Size", "number wide"], ["Last backup", "number"], ...hasSites ? ["Lag of sites"] : [],
+      ...hasHistories ? ["History"] : [],
     ], rows),
     more("keyspaces", rows.length, found.length),
+    hasHistories && muted(`Histories keep changes for ${duration(window_ms)}, and have about ${size(bytes)}.`),
   ];
 }

@@ -29,6 +29,7 @@
  * @property {{name: string, unreadable: number, unwritable: number, damaged?: number, size?: Size | null}[]} keyspaces
  * @property {{keyspace: string, age_ms: number}[]} backups
  * @property {{keyspace: string, name: string, lag_ms: number, incoming_lag_ms: number}[]} sites
+ * @property {{window_ms: number, bytes: number, histories: History[]} | null} [history]
  * @property {string[]} restoring
  * @property {{name: string, node: string, problem: string | null}[]} unbuilt_indexes
  * @property {Change | null} change
@@ -70,6 +71,7 @@
  * @property {{name: string}[]} waits_for
  */
 
+/** @typedef {{keyspace: string, state: string, lag_ms: number, waits_for: string[]}} History */
 /** @typedef {{disk: {size: number, free: number} | null, requests: Point | null, jobs: Job[]}} Details */
 /** @typedef {{work: string, state: string, done: number, left: number, unit: string, reason: string, backlog_ms?: number | null}} Job */
 /** @typedef {Record<"live_rows" | "dead_rows" | "live_bytes" | "dead_bytes", number>} Size */
