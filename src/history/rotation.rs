@@ -2,6 +2,7 @@
 //!
 //! A new volume comes after each quarter of the window. The one before it counts as sealed when each open shard has a page in the new one,
 //! and is dropped one window later. So a change is kept for at least the window, and for about a quarter more at most.
+//! Only a running restore that has to read a volume keeps it for longer.
 //!
 //! No wall clock has a part in this, because one that jumps ahead would destroy the history, and one that jumps back would fill the disks.
 //! The cluster map has the age of each volume. A node measures with its monotonic clock for how long it has seen these very ages, and
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use crate::ring::histories::{Histories, LogState, Volume};
 use crate::ring::layout::ClusterMap;
-use crate::types::limits::{N_MAX, VOLUMES_MAX};
+use crate::types::limits::{N_MAX, RESTORE_KEEPS_VOLUMES, VOLUMES_MAX};
 use crate::types::log_position::VolumeNumber;
 use crate::types::time::Mono;
 
@@ -67,7 +68,8 @@ pub fn due(map: &ClusterMap, elapsed: Duration) -> Vec<Due> {
     let age = |volume: &Volume| Duration::from_millis(volume.age_ms).saturating_add(elapsed);
     let unsealed = volumes.iter().find(|(number, volume)| *number != newest && !volume.is_sealed);
     let mut due = Vec::from_iter(unsealed.map(|(number, _)| Due::Seal(*number)));
-    if first.is_sealed && age(first) >= histories.window() {
+    let grace = if map.is_volume_in_restore(*oldest) { RESTORE_KEEPS_VOLUMES } else { Duration::ZERO };
+    if first.is_sealed && age(first) >= histories.window() + grace {
         due.push(Due::Drop(*oldest));
     }
     let is_used_up = age(last) >= histories.window() / VOLUMES_IN_WINDOW || map.volume_lacks_replicas();

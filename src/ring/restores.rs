@@ -20,9 +20,9 @@ use super::layout::ClusterMap;
 use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion};
-use crate::types::limits::{RESTORE_KEEPS_VOLUMES, RESTORES_MAX};
+use crate::types::limits::RESTORES_MAX;
 use crate::types::log_position::{LogPosition, VolumeNumber};
-use crate::types::time::{WallMs, millis};
+use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 /// Each restore has the version of the map that began it.
@@ -189,11 +189,10 @@ impl ClusterMap {
         })
     }
 
-    /// Whether the drop of this volume must wait for a restore.
-    pub fn is_volume_in_restore(&self, volume: VolumeNumber, now: WallMs) -> bool {
+    /// Whether a restore that can still end has to read this volume.
+    pub fn is_volume_in_restore(&self, volume: VolumeNumber) -> bool {
         self.modes.restores.values().any(|restore| {
-            now.0.saturating_sub(restore.began.0) < millis(RESTORE_KEEPS_VOLUMES)
-                && self.restore_problem(restore).is_none()
+            self.restore_problem(restore).is_none()
                 && restore.parts.values().flat_map(Part::unread).any(|from| from.page.volume <= volume)
         })
     }

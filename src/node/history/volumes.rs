@@ -19,7 +19,8 @@ use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::log_position::{PageId, VolumeNumber};
 use crate::types::time::{WallMs, millis};
 
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// The pauses grow from the first to the second after each change of the volumes, because a seal usually follows at once.
+const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// How long the other nodes leave a step to the one that leads.
 const HEAD_START: Duration = Duration::from_secs(60);
 
@@ -49,7 +50,8 @@ impl History {
                 }
             }
             if maps.current().version == map.version {
-                let _ = tokio::time::timeout(LOOK_AGAIN, changes.changed()).await;
+                let _ =
+                    tokio::time::timeout(elapsed.clamp(LOOK_AGAIN.0, LOOK_AGAIN.1), changes.changed()).await;
             }
         }
         std::future::pending().await

@@ -12,5 +12,5 @@ pub const RESTORE_PAGES_AT_ONCE: usize = 8;
 pub const RESTORE_RECORDS_AT_ONCE: usize = super::LINK_OPS / 8;
 /// How often a restore notes its progress. Each time makes a new cluster map.
 pub const RESTORE_NOTES_EVERY: Duration = Duration::from_secs(5);
-/// For how long after its beginning a restore keeps the volumes that it needs. One that is stuck must not fill the disks.
+/// For how long beyond the window a restore keeps the volumes that it needs. One that is stuck must not fill the disks.
 pub const RESTORE_KEEPS_VOLUMES: Duration = Duration::from_secs(24 * 3_600);
