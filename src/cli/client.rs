@@ -29,6 +29,7 @@ use super::output::{CliError, Exit, Op};
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::histories_client::HistoriesClient;
 use crate::proto::kv_client::KvClient;
+use crate::proto::restores_client::RestoresClient;
 use crate::proto::users_client::UsersClient;
 use crate::types::error::Applied;
 use crate::types::limits;
@@ -92,6 +93,8 @@ pub type Kv = KvClient<InterceptedService<Channel, Metadata>>;
 pub type Cluster = ClusterClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Users` service, with a deadline.
 pub type Users = UsersClient<InterceptedService<Channel, Metadata>>;
+/// The generated client of the `Restores` service, with a deadline.
+pub type Restores = RestoresClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Histories` service, with a deadline.
 pub type Histories = HistoriesClient<InterceptedService<Channel, Metadata>>;
 
@@ -295,6 +298,18 @@ impl Client {
                 .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         };
         self.call(op, |channel, metadata| send(histories(channel, metadata), message.clone())).await
+    }
+
+    /// Does the same as [`Client::call_users`], for the `Restores` service.
+    pub async fn call_restores<M: Clone, T, F, Fut>(&self, op: Op, message: M, send: F) -> Result<T, CliError>
+    where
+        F: Fn(Restores, M) -> Fut,
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.call(op, |channel, metadata| {
+            send(RestoresClient::with_interceptor(channel, metadata), message.clone())
+        })
+        .await
     }
 
     fn metadata(&self, timeout: Duration) -> Metadata {

@@ -1,11 +1,12 @@
 //! Checks the readers of histories. A position names no key, and grants nothing. So each call needs the right for the whole keyspace.
 
-use super::{Entry, Guard, Permit};
+use super::{Entry, Guard, Permit, Permitted};
+use crate::api::ScanRequest;
 use crate::api::touch::{KeyRequest, Touch};
 use crate::ring::layout::ClusterMap;
 use crate::security::login::{Caller, Need, Target};
 use crate::types::error::Failure;
-use crate::types::ids::LogId;
+use crate::types::ids::{KeyspaceId, LogId};
 
 /// A call that reads all keys of a keyspace.
 struct WholeRead<'a> {
@@ -17,6 +18,13 @@ impl KeyRequest for WholeRead<'_> {
     fn touch(&self) -> Touch<'_> {
         let WholeRead { verb, keyspace } = *self;
         Touch { verb, is_write: false, is_read: true, keyspace, partition_key: &[], sort_key: &[] }
+    }
+}
+
+impl Permitted<ScanRequest> {
+    /// A scan of the source of a restore. The rights were checked when that began.
+    pub fn by_restore(request: ScanRequest, source: KeyspaceId) -> Self {
+        Permitted { request, permit: Permit { next_keyspace: KeyspaceId(source.0.saturating_add(1)) } }
     }
 }
 

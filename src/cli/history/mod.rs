@@ -4,6 +4,7 @@ mod keep;
 mod lines;
 pub mod list;
 pub mod merge;
+mod restore;
 pub mod shards;
 mod show;
 pub mod switch;
@@ -20,12 +21,14 @@ use super::output::CliResult;
 #[command(after_help = "Examples:
   quoral history show orders --from 10m
   quoral history list
+  quoral history restore orders stock --at 10m --suffix _before
   quoral history keep 3d")]
 pub enum HistoryVerb {
     Show(show::ShowArgs),
     /// List the histories, with their windows, lags and size.
     List,
     Keep(keep::KeepArgs),
+    Restore(restore::RestoreArgs),
 }
 
 impl HistoryVerb {
@@ -34,6 +37,7 @@ impl HistoryVerb {
             HistoryVerb::Show(args) => block_on(args.run(global)),
             HistoryVerb::List => global.run(list::run(global)),
             HistoryVerb::Keep(args) => global.run(args.run(global)),
+            HistoryVerb::Restore(args) => global.run(args.run(global)),
         }
     }
 }

@@ -22,6 +22,7 @@ pub mod kv;
 pub mod login;
 pub mod malformed;
 pub mod plan;
+pub mod restore;
 pub mod server;
 pub mod session;
 pub mod sites;

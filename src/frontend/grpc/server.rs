@@ -17,12 +17,15 @@ use super::feed::FeedService;
 use super::history::HistoryService;
 use super::index::IndexService;
 use super::kv::KvService;
+use super::restore::RestoreService;
 use super::sites::SiteService;
 use super::users::UsersService;
+use crate::api::restore::RestoreHandler;
 use crate::api::{ClusterHandler, FeedHandler, HistoryHandler, IndexHandler, KvHandler, SiteHandler};
 use crate::proto::{
     self, cluster_server::ClusterServer, feed_server::FeedServer, histories_server::HistoriesServer,
-    indexes_server::IndexesServer, kv_server::KvServer, sites_server::SitesServer, users_server::UsersServer,
+    indexes_server::IndexesServer, kv_server::KvServer, restores_server::RestoresServer,
+    sites_server::SitesServer, users_server::UsersServer,
 };
 use crate::types::limits::{IMPORT_BYTES, MESSAGE_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -41,7 +44,9 @@ pub fn health(reporter: &HealthReporter) -> HealthServer<HealthService> {
 }
 
 /// Makes all services of the client port, which pass requests to `node`.
-pub fn routes<H: FeedHandler + HistoryHandler + IndexHandler + SiteHandler + ClusterHandler>(
+pub fn routes<
+    H: FeedHandler + HistoryHandler + IndexHandler + RestoreHandler + SiteHandler + ClusterHandler,
+>(
     node: &Arc<H>,
     reporter: &HealthReporter,
 ) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
@@ -59,6 +64,7 @@ pub fn routes<H: FeedHandler + HistoryHandler + IndexHandler + SiteHandler + Clu
         .add_service(SitesServer::new(SiteService(node.clone())).max_decoding_message_size(IMPORT_BYTES))
         .add_service(IndexesServer::new(IndexService(node.clone())))
         .add_service(HistoriesServer::new(HistoryService(node.clone())))
+        .add_service(RestoresServer::new(RestoreService(node.clone())))
         .add_service(health(reporter))
         .add_service(reflection().build_v1()?.max_decoding_message_size(NAMES_MESSAGE_MAX))
         .add_service(reflection().build_v1alpha()?.max_decoding_message_size(NAMES_MESSAGE_MAX))

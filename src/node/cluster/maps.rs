@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,7 +31,7 @@ use crate::ring::release::ReleaseLevel;
 use crate::rpc::link;
 use crate::rpc::messages::maps::pull_map;
 use crate::storage::{Batch, Storage, StorageError, schema};
-use crate::types::error::Cause;
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::{MapVersion, NodeId};
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -223,6 +225,29 @@ impl Maps {
         let all = async { while pulls.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(NEWEST_WITHIN, all).await;
         self.current()
+    }
+
+    /// A map that is at least as new as each one that a majority of the voters had when the call began.
+    pub async fn of_majority(&self, links: &Links) -> Result<Arc<ClusterMap>, Failure> {
+        let known = self.current();
+        let mut missing = known.voters().count() / 2 + 1;
+        let mut pulls = FuturesUnordered::new();
+        for voter in known.voters() {
+            if voter == self.me {
+                missing -= 1;
+            } else if let Some(channel) = links.channel(voter) {
+                pulls.push(pull_map(channel, known.version, PULL_TIMEOUT));
+            }
+        }
+        while missing > 0 {
+            let too_few = || Failure::with_text(Cause::Unavailable, "too few nodes tell their cluster map");
+            let Ok(pulled) = pulls.next().await.ok_or_else(too_few)? else { continue };
+            if let Some(newer) = pulled.map {
+                self.adopt(newer).await.map_err(Failure::early)?;
+            }
+            missing -= 1;
+        }
+        Ok(self.current())
     }
 
     async fn pull_through(&self, channel: Channel) -> Result<(), String> {

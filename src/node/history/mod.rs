@@ -6,6 +6,7 @@
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] has all filed that is committed.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
+//! - [`restore_start`] begins a restore, and [`restores`] carries it out.
 
 pub mod drain;
 pub mod enabling;
@@ -17,6 +18,8 @@ pub mod page_cache;
 pub mod pages;
 pub mod reading;
 pub mod reports;
+pub mod restore_start;
+pub mod restores;
 pub mod volumes;
 
 use std::sync::Arc;
@@ -55,5 +58,6 @@ impl History {
         tasks.spawn("history lingering", self.clone().find_lingering());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
+        tasks.spawn("history restores", self.clone().run_restores());
     }
 }

@@ -54,6 +54,7 @@ mod page;
 pub mod peers;
 pub mod repair;
 pub mod replica;
+mod restores;
 pub mod sites;
 pub mod standing;
 mod tables;

@@ -29,9 +29,10 @@ use crate::types::key::{Key, Position};
 use crate::types::limits::DOUBT_AFTER;
 use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs, millis};
+use crate::version::cas::outbox::Image;
 use crate::version::codec;
 use crate::version::record::Record;
-use crate::version::restored::{Unfit, restored};
+use crate::version::restored::{Unfit, of_image, restored};
 
 impl Coordinator {
     /// All records are checked before the first is stored.
@@ -78,10 +79,35 @@ impl Coordinator {
             let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
             checked.push((StoredKey::new(partition, route.keyspace.id, key), Arc::new(record)));
         }
+        self.store_imported(route, checked, until).await
+    }
+
+    /// Gives keys of a closed `cas` keyspace these images, unless they have later ones.
+    pub async fn import_images(
+        &self,
+        route: &Route,
+        images: &[(Key, Image)],
+        until: Mono,
+    ) -> Result<(), Failure> {
+        let mut records = Vec::with_capacity(images.len());
+        for (key, image) in images {
+            let partition = route.map.partitions.of(Position::of(&route.keyspace.name, key.partition_key()));
+            records
+                .push((StoredKey::new(partition, route.keyspace.id, key.clone()), Arc::new(of_image(image))));
+        }
+        self.store_imported(route, records, until).await
+    }
+
+    async fn store_imported(
+        &self,
+        route: &Route,
+        records: Vec<(StoredKey, Arc<Record>)>,
+        until: Mono,
+    ) -> Result<(), Failure> {
         // The records are sent as hints, so that a node with a full disk refuses them. It would accept a repair.
         // Their date is the deadline of the import. With the current time and `hints.window_ms = 0`, they would be too old on arrival.
         let reason = StoreReason::Hint(WallMs(self.clock.wall_range().latest.0 + millis(self.left(until))));
-        self.store_all(route, checked, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
+        self.store_all(route, records, reason, |quorum| owners_for_get(quorum).max(quorum.w), until).await
     }
 
     /// Succeeds if `needed` owners of each list have each record. It waits for all that are not silent, so that none falls behind.

@@ -1,0 +1,196 @@
+//! `history restore`: begins a restore, which the nodes carry out, and shows its progress.
+//!
+//! JSON: `{"restored"}`, or `{"restores"}` without a keyspace.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::cli::backup::times::parse_moment;
+use crate::cli::client::{Client, Restores};
+use crate::cli::columns;
+use crate::cli::global::Global;
+use crate::cli::outage::Outage;
+use crate::cli::output::{self, CliError, CliResult, Exit, Op};
+use crate::cli::progress::{Progress, thousands};
+use crate::proto::{
+    BeginRestoreRequest, ListKeyspacesRequest, ListRestoresRequest, Restore, RestoredKeyspace,
+};
+use crate::ring::restores::closing_name;
+use crate::types::ids::MapVersion;
+use crate::types::limits::TIMEOUT_MAX;
+use crate::types::time::WallMs;
+
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// Create keyspaces with what others had at one time. Transactions stay whole.
+///
+/// The nodes do the work, so it goes on if the command is interrupted. With the same time, or none, the command then shows the progress
+/// again. Without a keyspace, it lists the restores that are running.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  quoral history restore orders stock --at 2027-01-05T14:02:59Z --suffix _before
+  quoral history restore orders --at 10m --as old_orders
+  quoral history restore")]
+pub struct RestoreArgs {
+    /// The keyspaces with a history. They stay as they are.
+    #[arg(value_name = "KEYSPACE")]
+    sources: Vec<String>,
+    /// A time with its zone, or how long ago, such as 10m. [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, requires = "sources")]
+    at: Option<WallMs>,
+    /// Each new keyspace has the name of its source and this.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, requires = "sources")]
+    suffix: Option<String>,
+    /// The name of the new keyspace, if there is only one.
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "suffix", requires = "sources")]
+    new_name: Option<String>,
+}
+
+fn targets(restore: &Restore) -> String {
+    Vec::from_iter(restore.keyspaces.iter().map(|of| of.target.as_str())).join(", ")
+}
+
+fn keyspaces_json(restore: &Restore) -> Vec<Value> {
+    restore.keyspaces.iter().map(|of| json!({ "source": of.source, "target": of.target })).collect()
+}
+
+fn to_json(restore: &Restore) -> Value {
+    json!({
+        "keyspaces": keyspaces_json(restore),
+        "at_ms": restore.at_ms,
+        "began_ms": restore.began_ms,
+        "partitions": restore.partitions,
+        "copied_partitions": restore.copied_partitions,
+        "copied_items": restore.copied_items,
+        "read_changes": restore.read_changes,
+        "problem": Some(&restore.problem).filter(|problem| !problem.is_empty()),
+    })
+}
+
+fn state(restore: &Restore) -> String {
+    let items = thousands(restore.copied_items);
+    if !restore.problem.is_empty() {
+        format!("failed: {}", restore.problem)
+    } else if restore.copied_partitions < restore.partitions {
+        format!(
+            "{items} items in {} of {} partitions are copied",
+            restore.copied_partitions, restore.partitions
+        )
+    } else {
+        format!("{items} items are copied, and {} later changes undone", thousands(restore.read_changes))
+    }
+}
+
+async fn running(client: &Client) -> Result<Vec<Restore>, CliError> {
+    let send = |mut restores: Restores, request| async move { restores.list_restores(request).await };
+    Ok(client.call_restores(Op::Read, ListRestoresRequest {}, send).await?.restores)
+}
+
+async fn list(global: &Global) -> CliResult {
+    let restores = running(&global.client()?).await?;
+    if global.json() {
+        output::print_json(&json!({ "restores": Vec::from_iter(restores.iter().map(to_json)) }))?;
+    } else if restores.is_empty() {
+        output::note("no restore is running");
+    } else {
+        let row = |restore: &Restore| vec![targets(restore), WallMs(restore.at_ms).utc(), state(restore)];
+        output::print(columns::table(
+            &["KEYSPACES", "AT", "STATE"],
+            &Vec::from_iter(restores.iter().map(row)),
+        ))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The restore as it is now. `None` if its targets are open.
+async fn look(client: &Client, begun: &Restore) -> Result<Option<Restore>, CliError> {
+    let now = running(client).await?.into_iter().find(|restore| restore.id == begun.id);
+    if let Some(now) = now {
+        if now.problem.is_empty() {
+            return Ok(Some(now));
+        }
+        let advice = "That can't be mended, so drop the closed keyspaces";
+        return Err(CliError::error(format!(
+            "the restore has failed: {}. {advice}: {}",
+            now.problem,
+            targets(&now)
+        )));
+    }
+    let known = client
+        .call_cluster(
+            Op::Read,
+            |mut cluster| async move { cluster.list_keyspaces(ListKeyspacesRequest {}).await },
+        )
+        .await?;
+    // This answer may come from a node that is behind.
+    let name = closing_name(MapVersion(begun.id));
+    if known.map_version < begun.id || known.keyspaces.iter().any(|of| of.restoring == name) {
+        return Ok(Some(begun.clone()));
+    }
+    let is_open = |name: &str| known.keyspaces.iter().any(|of| of.name == name && of.restoring.is_empty());
+    match begun.keyspaces.iter().find(|of| !is_open(&of.target)) {
+        Some(of) => Err(CliError::error(format!("keyspace {:?} was dropped during its restore", of.target))),
+        None => Ok(None),
+    }
+}
+
+async fn wait_for(client: &Client, begun: &Restore) -> Result<(), CliError> {
+    let share = |restore: &Restore| restore.copied_partitions as f64 / restore.partitions.max(1) as f64;
+    let mut progress = Progress::new("restore", share(begun));
+    let mut outage = Outage::default();
+    let result = loop {
+        match look(client, begun).await {
+            Ok(Some(now)) => {
+                outage = Outage::default();
+                progress.tell(&state(&now), Some(share(&now)).filter(|share| *share < 1.0));
+            }
+            Err(error) if outage.may_pass(&error, Instant::now()) => progress.tell(&error.message, None),
+            ended => break ended.map(drop),
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    };
+    progress.clear();
+    result
+}
+
+impl RestoreArgs {
+    fn keyspaces(&self) -> Result<Vec<RestoredKeyspace>, CliError> {
+        let pair = |source: &String, target: String| RestoredKeyspace { source: source.clone(), target };
+        match (&self.sources[..], &self.suffix, &self.new_name) {
+            (sources, Some(suffix), _) => {
+                Ok(sources.iter().map(|source| pair(source, format!("{source}{suffix}"))).collect())
+            }
+            ([source], None, Some(name)) => Ok(vec![pair(source, name.clone())]),
+            (_, None, Some(_)) => {
+                Err(CliError::usage("--as: names only one keyspace; give --suffix for several"))
+            }
+            (_, None, None) => {
+                Err(CliError::usage("a restore creates new keyspaces: name them with --suffix or --as"))
+            }
+        }
+    }
+
+    pub async fn run(self, global: &Global) -> CliResult {
+        if self.sources.is_empty() {
+            return list(global).await;
+        }
+        let request = BeginRestoreRequest { at_ms: self.at.map(|at| at.0), keyspaces: self.keyspaces()? };
+        // The node files all waiting changes before it answers.
+        let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
+        let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
+        let begun =
+            patient.client()?.call_restores(Op::Write, request, send).await?.restore.unwrap_or_default();
+        wait_for(&global.client()?, &begun).await?;
+        if global.json() {
+            output::print_json(&json!({ "restored": keyspaces_json(&begun), "at_ms": begun.at_ms }))?;
+        } else {
+            for RestoredKeyspace { source, target } in &begun.keyspaces {
+                output::note(format!("{target} has what {source} had at {}", WallMs(begun.at_ms).utc()));
+            }
+        }
+        Ok(Exit::Done)
+    }
+}
