@@ -206,7 +206,7 @@ impl ClusterMap {
         if self.restore_task(id) != Some(progress.task()) {
             return Ok(None);
         }
-        let mut next = self.next_version()?;
+        let mut next = self.next_for_upkeep()?;
         let modes = Arc::make_mut(&mut next.modes);
         modes.restores.entry(id).and_modify(|restore| restore.note(progress));
         if *progress == Progress::AllUndone {
