@@ -68,6 +68,7 @@ mod releases;
 mod repair;
 mod repair_bytes;
 mod repair_now;
+mod restore;
 mod retries;
 mod scrub;
 mod security;

@@ -12,6 +12,7 @@
 //! - [`dead_rows`]: scans behind deleted and expired rows.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
+//! - [`restore`]: what a restore from a history contains, and its way through the cluster map.
 //! - [`siblings`]: dead versions beside live ones, over many writes.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
@@ -30,6 +31,7 @@ mod index;
 mod map_format;
 mod model;
 mod mounts;
+mod restore;
 mod siblings;
 mod storage_conformance;
 mod storage_disk;

@@ -1,0 +1,4 @@
+//! Restores from histories: what they contain, and their way through the cluster map.
+
+mod cut;
+mod map;
