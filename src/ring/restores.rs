@@ -215,7 +215,7 @@ impl ClusterMap {
             modes.restores.remove(&id);
         }
         next.check_modes()?;
-        Ok((next.modes != self.modes).then_some(next))
+        Ok((next.modes.restores != self.modes.restores).then_some(next))
     }
 
     /// Checks the invariants and the limit.
