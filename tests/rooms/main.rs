@@ -11,6 +11,7 @@
 //! - [`index`]: terms, entries and declarations of indexes, and a scene for each of their rules.
 //! - [`dead_rows`]: scans behind deleted and expired rows.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
+//! - [`histories`]: logs, streams and volumes in the cluster map.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`restore`]: what a restore from a history contains, and its way through the cluster map.
 //! - [`siblings`]: dead versions beside live ones, over many writes.
@@ -27,6 +28,7 @@ mod dynamodb;
 mod feed;
 mod fuzz_corpora;
 mod golden;
+mod histories;
 mod index;
 mod map_format;
 mod model;

@@ -1,7 +1,7 @@
 //! The histories of keyspaces on whole nodes.
 //!
 //! [`run`] adds histories, transfers and restores to a scenario of `tests/sim/cas`, and `tests/sim/mixed` uses them too. [`audit`] switches
-//! a history on and reads it, and [`checker`] judges it. [`scripts`] has short scenarios with one subject each. The environment variables
+//! a history on and reads it, and [`checker`] judges it. [`scripts`] has short scenarios with one subject each, and [`upkeep`] those of the jobs. The environment variables
 //! are those of the swarm.
 
 pub mod audit;
@@ -9,6 +9,7 @@ pub mod checker;
 mod checker_tests;
 mod run;
 mod scripts;
+mod upkeep;
 
 use std::ops::Range;
 
