@@ -253,6 +253,25 @@ tests:
               summary: The site us may lack the last 4m 1s of writes to carts.
               runbook: docs/trouble.md#a-site-is-behind
 
+  # One node has the old change.
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_history_lag_seconds{job="quoral", instance="a"}', values: 1+60x5 }
+      - { series: 'quoral_history_lag_seconds{job="quoral", instance="b"}', values: 0x5 }
+      - { series: 'quoral_history_lag_seconds{job="quoral-well"}', values: 5x5 }
+    promql_expr_test:
+      - { eval_time: 2m, expr: *firing, exp_samples: [] }
+      - { eval_time: 4m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralHistoryLags", job="quoral"}', value: 1 }] }
+
+  # A single burst does not count.
+  - interval: 1m
+    input_series:
+      - { series: 'quoral_history_throttled_writes_total{job="quoral"}', values: 0+5x15 }
+      - { series: 'quoral_history_throttled_writes_total{job="quoral-well"}', values: 0 50x14 }
+    promql_expr_test:
+      - { eval_time: 8m, expr: *firing, exp_samples: [] }
+      - { eval_time: 13m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralHistoryThrottles", job="quoral"}', value: 1 }] }
+
   - interval: 1m
     input_series:
       - { series: 'quoral_certificate_expiry_timestamp_seconds{job="quoral"}', values: 1209720x5 }

@@ -215,6 +215,22 @@ groups:
           summary: "The site {{ $labels.site }} may lack the last {{ $value | humanizeDuration }} of writes to {{ $labels.keyspace }}."
           runbook: docs/trouble.md#a-site-is-behind
 
+      - alert: QuoralHistoryLags
+        expr: max by (namespace, job) (quoral_history_lag_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A history of {{ $labels.job }} lacks changes that are {{ $value | humanizeDuration }} old."
+          runbook: docs/trouble.md#a-history-lags
+
+      - alert: QuoralHistoryThrottles
+        expr: sum by (namespace, job) (increase(quoral_history_throttled_writes_total[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} refuses writes, because too many of their changes wait for the history."
+          runbook: docs/trouble.md#a-history-lags
+
       - alert: QuoralCertificateExpires
         # A short-lived certificate counts only in the last quarter of its life.
         expr: >-
