@@ -14,6 +14,7 @@
 //! - [`histories`]: logs, streams and volumes in the cluster map.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`restore`]: what a restore from a history contains, and its way through the cluster map.
+//! - [`pages`]: the encoding of the pages of a history, and the search among them.
 //! - [`siblings`]: dead versions beside live ones, over many writes.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
@@ -33,6 +34,7 @@ mod index;
 mod map_format;
 mod model;
 mod mounts;
+mod pages;
 mod restore;
 mod siblings;
 mod storage_conformance;

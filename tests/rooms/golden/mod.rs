@@ -14,6 +14,7 @@ mod background;
 mod cas;
 mod consent;
 mod feed;
+mod filer;
 mod founding;
 mod holds;
 mod lease;
@@ -148,7 +149,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 40] = [
+const MACHINES: [(&str, Begin); 41] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -186,6 +187,7 @@ const MACHINES: [(&str, Begin); 40] = [
     ("census", whole::census),
     ("notes", whole::notes),
     ("feed", feed::feed),
+    ("filer", filer::filer),
     ("lookup", feed::lookup),
     ("mirror", sites::mirror),
     ("sites", sites::sites),
@@ -231,6 +233,7 @@ fn every_machine_does_what_its_scripts_say() {
     let entries = entries.chain(folder("src/ring/transition/scripts")).chain(folder("src/ring/scripts"));
     let entries = entries.chain(folder("src/security/scripts")).chain(folder("src/quorum/cas/scripts"));
     let entries = entries.chain(folder("src/feed/scripts")).chain(folder("src/quorum/transaction/scripts"));
+    let entries = entries.chain(folder("src/history/scripts"));
     let mut scripts: Vec<PathBuf> = entries.map(|e| e.expect("an entry").path()).collect();
     scripts.sort();
     assert!(scripts.len() >= 124, "some scripts are missing");

@@ -10,6 +10,7 @@
 
 mod cas;
 mod feed;
+mod filers;
 mod founding;
 mod lease;
 mod lost;

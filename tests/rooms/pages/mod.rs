@@ -1,0 +1,4 @@
+//! The pages of a history: their encoding and the search among them, with seeded random input.
+
+mod encoding;
+mod search;
