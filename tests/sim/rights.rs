@@ -30,7 +30,7 @@ const SHOP: u8 = 2;
 /// An answer that needs no other node takes at most this long.
 const AT_ONCE: Duration = Duration::from_millis(50);
 
-fn secret(id: u8) -> Secret {
+pub fn secret(id: u8) -> Secret {
     Secret::new(TokenId(id.into()), [id; 32])
 }
 
@@ -48,7 +48,7 @@ fn users(map: &ClusterMap) -> Access {
     }
 }
 
-fn by<M>(token: u8, message: M) -> Request<M> {
+pub fn by<M>(token: u8, message: M) -> Request<M> {
     let mut request = Request::new(message);
     let header = format!("Bearer {}", secret(token).reveal());
     request.metadata_mut().insert("authorization", header.parse().expect("ASCII"));

@@ -1,6 +1,7 @@
 //! The pure and the synchronous parts of indexes (`src/quorum/query.rs`).
 
 mod expired;
+mod hidden;
 mod model;
 mod modes;
 #[path = "../../../jepsen/src/checker/index/promises.rs"]

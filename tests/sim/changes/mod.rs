@@ -7,6 +7,8 @@
 pub mod audit;
 pub mod checker;
 mod checker_tests;
+pub mod readers;
+mod rights;
 mod run;
 mod scripts;
 mod upkeep;

@@ -4,6 +4,7 @@
 
 mod bans;
 pub mod client;
+mod drains;
 mod large;
 mod ledger;
 mod leftovers;
