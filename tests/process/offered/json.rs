@@ -306,6 +306,13 @@ impl Observer {
         self.json("backup delete", &format!("{place} {ended} --newest"));
     }
 
+    fn restores(&mut self) {
+        self.json("keyspace create", "logged --conflicts cas --history");
+        self.json("history restore", "logged --as earlier");
+        self.error("history restore, the target exists", "history restore logged --as earlier");
+        self.error("history restore, outside the window", "history restore logged --as other --at 1h");
+    }
+
     /// The verbs that only show the state of a cluster.
     fn state(&mut self) {
         self.json("status", "--partitions");
@@ -321,6 +328,7 @@ impl Observer {
         self.ask(mock.address);
         self.state();
         self.json("top", "");
+        self.json("history restore", "");
         self.json("repair", "");
         for verb in ["join", "leave", "remove"] {
             self.json(&format!("cluster {verb}"), "*");
@@ -422,6 +430,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.cluster_key(&node.dir);
     observer.bench();
     observer.backups(&node.dir);
+    observer.restores();
     observer.state();
     observer.json("inspect partition", "0");
     observer.exit("status, all is well", "status");

@@ -22,7 +22,10 @@ const ROWS: [(&str, &[&str]); 21] = [
     ),
     ("get, scan", &["Kv/Get", "Kv/TransactGet", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
     ("put, delete", &["Kv/Put", "Kv/Delete", "Kv/Transact"]),
-    ("all of `status`", &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan"]),
+    (
+        "all of `status`",
+        &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan", "Restores/ListRestores"],
+    ),
     (
         "change keyspaces",
         &[
@@ -34,6 +37,7 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Feed/Import",
             "Indexes/CreateIndex",
             "Indexes/DropIndex",
+            "Restores/BeginRestore",
             "Sites/ChangeSites",
             // These need several rights, and each user of the table has one.
             "Feed/ConfirmBackup",
