@@ -1,12 +1,13 @@
 //! The histories of keyspaces on whole nodes.
 //!
 //! [`run`] adds histories, transfers and restores to a scenario of `tests/sim/cas`, and `tests/sim/mixed` uses them too. [`audit`] switches
-//! a history on and reads it, and [`checker`] judges it. [`scripts`] has short scenarios with one subject each, and [`upkeep`] those of the jobs. The environment variables
+//! a history on and reads it, and [`checker`] judges it. [`scripts`] has short scenarios with one subject each, and [`upkeep`] and [`filers`] those of the jobs. The environment variables
 //! are those of the swarm.
 
 pub mod audit;
 pub mod checker;
 mod checker_tests;
+mod filers;
 pub mod readers;
 mod rights;
 mod run;

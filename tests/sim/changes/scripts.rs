@@ -29,7 +29,7 @@ const VALUE_BYTES: usize = OUTBOX_BYTES / 2;
 const TIMEOUT_MS: u64 = 1_000;
 
 /// A cluster whose keyspace has a history, and whose replicas become equal soon.
-fn stage_with_history(nodes: usize) -> (Stage, Audit) {
+pub(super) fn stage_with_history(nodes: usize) -> (Stage, Audit) {
     let mut setup = setup(1, nodes, 3);
     setup.upkeep.interval_ms = 1_500;
     let mut stage = Stage::new(setup);

@@ -1,0 +1,85 @@
+//! How soon changes are filed, in simulated time.
+
+use super::checker::Write;
+use super::run::write_of;
+use super::scripts::stage_with_history;
+use crate::cas::client::KEYSPACE;
+use crate::cas::history::{Action, Request};
+use crate::cas::run::Totals;
+use crate::cas::stage::Stage;
+use crate::cluster::Cluster;
+use crate::transactions::stored::registers;
+
+/// Enough for each shard to get some.
+const KEYS: usize = 16;
+
+fn put_all(stage: &mut Stage, node: usize, keys: impl IntoIterator<Item = String>) {
+    let client = stage.client.clone();
+    stage.spawn(keys.into_iter().map(|key| {
+        let client = client.clone();
+        async move { assert!(!client.once(node, Request::new(&key, Action::Put(1))).await.is_error()) }
+    }));
+    stage.join();
+}
+
+fn keys(prefix: &str) -> impl Iterator<Item = String> {
+    (0..KEYS).map(move |number| format!("{prefix}{number}"))
+}
+
+fn running(stage: &Stage) -> impl Iterator<Item = usize> {
+    (0..stage.cluster.hosts.len()).filter(|node| stage.cluster.is_up(*node))
+}
+
+/// Runs until no running node has an outbox, which is after its changes have become readable.
+#[track_caller]
+fn assert_trimmed_before(stage: &mut Stage, until_ms: u64) {
+    let has_outbox =
+        |stage: &Stage, node| registers(stage, node, KEYSPACE).iter().any(|one| one.outbox.is_some());
+    while running(stage).any(|node| has_outbox(stage, node)) {
+        assert!(stage.cluster.now_ms() < until_ms, "an outbox is left");
+        stage.cluster.run_for(20);
+    }
+}
+
+fn lose_a_filer(is_silent: bool) {
+    let (mut stage, audit) = stage_with_history(3);
+    put_all(&mut stage, 1, keys("calm"));
+    let written_ms = stage.cluster.now_ms();
+    assert_trimmed_before(&mut stage, written_ms + 300);
+
+    let map = stage.cluster.newest_map();
+    let keyspace = map.keyspace(KEYSPACE).expect("it exists");
+    let first_partition = map.partitions.all().next().expect("there are partitions");
+    let filer = map.replicas(keyspace, first_partition).expect("it has owners").nodes()[0].0 as usize - 1;
+    // It takes its own reports with it, and those that it has got.
+    put_all(&mut stage, filer, keys("before"));
+    stage.cluster.crash(filer, Cluster::LOSES_ALL, is_silent);
+    let crashed_ms = stage.cluster.now_ms();
+    put_all(&mut stage, (filer + 1) % 3, keys("after"));
+    assert_trimmed_before(&mut stage, crashed_ms + 5_000);
+
+    // The return is a change of the filer too.
+    stage.cluster.heal();
+    stage.wait_out(Stage::unconnected).expect("the node starts");
+    stage.wait_out(Stage::unequal).expect("it catches up");
+    put_all(&mut stage, filer, keys("back"));
+    let written_ms = stage.cluster.now_ms();
+    assert_trimmed_before(&mut stage, written_ms + 5_000);
+
+    let writes: Vec<Write> = stage.client.history.borrow().operations.iter().filter_map(write_of).collect();
+    let logged =
+        audit.judge(&mut stage, Some(&writes), &mut Totals::default()).unwrap_or_else(|why| panic!("{why}"));
+    assert_eq!(logged.changes.len(), 4 * KEYS);
+}
+
+#[test]
+fn changes_are_filed_at_once_and_soon_after_their_filer_has_died() {
+    apart!();
+    lose_a_filer(false);
+}
+
+#[test]
+fn changes_are_filed_soon_after_their_filer_has_fallen_silent() {
+    apart!();
+    lose_a_filer(true);
+}
