@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::identity::KnownCluster;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::feed_client::FeedClient;
+use crate::proto::histories_client::HistoriesClient;
 use crate::proto::indexes_client::IndexesClient;
 use crate::proto::kv_client::KvClient;
 use crate::proto::{self, session_request, session_response};
@@ -176,6 +177,11 @@ impl Attempt {
     /// The generated client of the `Indexes` service, on this connection.
     pub fn indexes(&self) -> IndexesClient<Channel> {
         IndexesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The generated client of the `Histories` service, on this connection.
+    pub fn histories(&self) -> HistoriesClient<Channel> {
+        HistoriesClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The generated client of the `Cluster` service, on this connection.

@@ -10,6 +10,7 @@ mod answer;
 pub mod cas;
 pub mod dynamodb;
 mod feed;
+mod history;
 mod index;
 pub mod redis;
 pub mod servers;

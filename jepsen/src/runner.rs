@@ -35,7 +35,7 @@ use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
 use crate::transactions::operation::GROUP;
-use crate::workload::{KEYSPACE, Keys, Settings, Watchers, Worker, Workload};
+use crate::workload::{Consumer, KEYSPACE, Keys, Settings, Watchers, Worker, Workload};
 use quoral_client::proto;
 
 /// The options of a run.
@@ -308,6 +308,10 @@ async fn observe(
         .keyspace
         .feed
         .then(|| Watchers::start(&client, &recorder, plan.seed, plan.required.patience));
+    let consumer = settings
+        .keyspace
+        .history
+        .then(|| Consumer::start(&client, &recorder, plan.seed, plan.required.patience));
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
     let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
     let audit = Audit::new(client.clone(), recorder.clone(), audited);
@@ -341,6 +345,9 @@ async fn observe(
     let unread = probes::final_reads(&**workload, &mut reader, count, &members, plan.required.patience).await;
     if let Some(watchers) = watchers {
         watchers.finish().await?;
+    }
+    if let Some(consumer) = consumer {
+        consumer.finish(&members).await?;
     }
     probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
     troubles.unusable.extend(client.servers.surprises());

@@ -15,6 +15,7 @@ use crate::edn::Edn;
 use crate::history::Kind;
 
 mod cas;
+mod changes;
 mod index;
 mod modes;
 mod pair;
@@ -31,6 +32,7 @@ pub fn canaries() -> Vec<Canary> {
         .into_iter()
         .flatten()
         .chain(cas::all())
+        .chain(changes::all())
         .chain(index::all())
         .chain(transactions::all())
         .chain(watch::all())
@@ -296,6 +298,7 @@ mod tests {
             "cas-register",
             "cas-unique",
             "causal",
+            "changes",
             "changes-end",
             "composed",
             "convergence",

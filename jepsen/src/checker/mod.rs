@@ -13,6 +13,7 @@
 //! | `cas` | `cas::Share`, `cas::SameAnswer` |
 //! | transactions | `transactions::Transactions` |
 //! | a keyspace with a feed | `watch::Watch` |
+//! | a keyspace with a history | `changes::Changes` |
 //! | a keyspace with an index | `index::Queries` |
 //! | batches | `Batches`, and the checkers of the items' own mode |
 //! | values that expire | `Expiry`, `Stamps` |
@@ -41,6 +42,7 @@ mod batches;
 pub mod canary;
 pub mod cas;
 mod causal;
+pub mod changes;
 mod compose;
 mod convergence;
 mod counter;

@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{Outcome, Test};
-use crate::checker::{Valid, Verdict, watch};
+use crate::checker::{Valid, Verdict, changes, watch};
 use crate::history::Period;
 use crate::history::{Event, Kind, Process};
 
-/// Watchers have so many events that they would hide the faults.
+/// Watchers and consumers have so many events that they would hide the faults.
 fn is_drawn_as_nemesis(event: &Event) -> bool {
-    event.process == Process::Nemesis && !event.f.starts_with(watch::EVENTS)
+    event.process == Process::Nemesis
+        && ![watch::EVENTS, changes::EVENTS].iter().any(|name| event.f.starts_with(name))
 }
 
 /// An operation of a client.

@@ -7,6 +7,7 @@
 mod append;
 mod batch;
 mod cas;
+mod consumer;
 mod counter;
 mod dynamodb;
 mod index;
@@ -25,10 +26,13 @@ mod ttl;
 mod watchers;
 mod worker;
 
+pub use consumer::Consumer;
 pub use keys::Keys;
 pub use settings::{KEYSPACE, Settings, Work, Workload};
 pub use watchers::Watchers;
 pub use worker::{KEY_PREFIX, Worker};
+
+use crate::checker::changes::Changes;
 
 /// All workloads.
 pub fn all() -> Vec<Box<dyn Workload>> {
@@ -67,6 +71,20 @@ pub fn all() -> Vec<Box<dyn Workload>> {
     }
     all.push(Box::new(dynamodb::Register));
     all.push(Box::new(dynamodb::Index));
+    let [.., cas] = cas::Cas::all();
+    let [bank, ..] = transactions::Transactions::ALL;
+    all.push(Box::new(consumer::WithHistory {
+        name: "history",
+        about: "cas with a history, which a consumer follows",
+        inner: Box::new(cas),
+        checker: Changes { is_bank: false },
+    }));
+    all.push(Box::new(consumer::WithHistory {
+        name: "history-bank",
+        about: "bank with a history: the sums hold at each stamp",
+        inner: Box::new(bank),
+        checker: Changes { is_bank: true },
+    }));
     all
 }
 
