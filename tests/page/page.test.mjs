@@ -178,6 +178,21 @@ describe("the page", { concurrency: 2 }, () => {
     assert.equal((await fetch(`${cluster.url(1)}page/data/key?key=`)).status, 400);
   });
 
+  test("shows histories, and the node for which one waits", async (t) => {
+    const { cluster, page } = await setUp(t, 3);
+    await cluster.run("keyspace", "create", "shop", "--conflicts", "cas", "--history");
+    await cluster.run("keyspace", "create", "late", "--conflicts", "cas");
+    await cluster.kill(3);
+    await eventually(() => cluster.run("keyspace", "update", "late", "--history"));
+    await page.goto(cluster.url(1));
+    await sees(page, "summary", "Switching a history on waits for n3");
+    await page.getByRole("link", { name: "Keyspaces" }).click();
+    await sees(page, "#keyspace-list tr", /^shop.*lag \d+ s$/);
+    await sees(page, "#keyspace-list", "Histories keep changes for 24 h");
+    assert.doesNotMatch(await page.innerText("#keyspace-list"), /@history/);
+    await isReadable(page, "histories");
+  });
+
   test("asks for a token, and shows what its user may see", async (t) => {
     const { cluster, page } = await setUp(t, 1, true);
     const token = await eventually(() => cluster.run("user", "add", "ada", "--monitor", "--read", "default:open"));

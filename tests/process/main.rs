@@ -38,6 +38,7 @@ mod grpc_rules;
 mod hangups;
 mod health;
 mod hints;
+mod history;
 mod http;
 mod identity;
 mod indexes;

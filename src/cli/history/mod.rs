@@ -3,7 +3,7 @@
 mod keep;
 mod lines;
 pub mod list;
-pub mod merge;
+mod merge;
 mod restore;
 pub mod shards;
 mod show;

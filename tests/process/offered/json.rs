@@ -219,6 +219,7 @@ impl Observer {
                 name: "Orders".into(),
                 conflicts: "cas".into(),
                 feed: true,
+                history: true,
                 table: SCHEMA.into(),
                 ..Default::default()
             };
@@ -237,6 +238,7 @@ impl Observer {
         self.json("transact", "'get a --sort 9' --keyspace Orders");
         self.json("scan", "--keyspace Orders");
         self.json("watch", "--keyspace Orders --from start --until-mark");
+        self.json("history show", "Orders");
     }
 
     fn collections(&mut self, folder: &Path) {
@@ -268,6 +270,27 @@ impl Observer {
         self.json("index drop", "by_f --keyspace indexed");
         self.error("index drop, no such index", "index drop by_f --keyspace indexed");
         self.error("query, no such index", "query by_f --keyspace indexed");
+    }
+
+    fn histories(&mut self, folder: &Path) {
+        self.json("keyspace create", "kept --conflicts cas --ttl 1h --history");
+        let rows = folder.join("kept");
+        std::fs::write(&rows, r#"{"key":"list","type":"list","value":"\u0001\u0001a"}"#).expect("written");
+        for _ in 0..2 {
+            self.json("load", &format!("{rows:?} --keyspace kept"));
+            for (key, value) in KEYS.iter().zip(["text", "0xff"]) {
+                self.json("put", &format!("{key} {value} --keyspace kept"));
+            }
+        }
+        let cursor = self.json("history show", "kept --cursors")["cursor"].take();
+        self.json("history keep", "2d");
+        self.json("keyspace show", "kept");
+        self.json("keyspace list", "");
+        self.json("keyspace update", "kept --history");
+        self.error("history show, no history", "history show shop");
+        self.error("history show, no such keyspace", "history show nothing");
+        self.json("keyspace update", "kept --no-history");
+        self.exit("history show, the history has ended", &format!("history show kept --from {cursor}"));
     }
 
     fn cluster_key(&mut self, folder: &Path) {
@@ -317,7 +340,7 @@ impl Observer {
     fn state(&mut self) {
         self.json("status", "--partitions");
         self.json("inspect layout", "--partitions");
-        for verb in ["hints list", "workers", "transfers", "cluster plan"] {
+        for verb in ["hints list", "history list", "workers", "transfers", "cluster plan"] {
             self.json(verb, "");
         }
         self.json("workers run", "scrub");
@@ -427,6 +450,7 @@ fn json_fields_and_exit_codes_stay() {
     observer.collections(&node.dir);
     observer.tables(node.client, &node.dir);
     observer.indexes();
+    observer.histories(&node.dir);
     observer.cluster_key(&node.dir);
     observer.bench();
     observer.backups(&node.dir);

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-use super::{Secured, WITHIN};
+use super::{Dialer, Secured, WITHIN};
 use crate::client::{assert_refused, get, put, values};
 use crate::cluster::said;
 
@@ -36,6 +36,34 @@ async fn top_shows_only_the_keys_that_its_caller_may_read() {
         }
         assert_eq!(top.keys.len(), 2, "{text}");
         assert!(top.keys.iter().all(|row| row.key_hidden == row.key.is_empty()), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_history_needs_the_right_for_all_its_keys_at_each_call() {
+    let secured = Secured::made(1).start_with("[http]\napi = true");
+    secured.admin("keyspace create shop --conflicts cas --history");
+    secured.admin("put eu/1 private --keyspace shop");
+    let [prefix, whole, all] = ["add prefix --read shop:eu/", "add whole --read shop", "add all --read *"]
+        .map(|user| secured.user(&secured.token(user)));
+    let status =
+        async |user: &Dialer, path: &str| user.page(secured.node().http, path).await[9..12].to_owned();
+    let printed = secured.admin("history show shop --from now --cursors");
+    let cursor = printed.split_whitespace().last().expect("a cursor");
+    let paths = ["/v1/shop:history?key=eu/1".to_owned(), format!("/v1/shop:history?cursor={cursor}")];
+    for path in &paths {
+        assert_eq!([status(&prefix, path).await, status(&whole, path).await], ["403", "200"], "{path}");
+    }
+    for path in ["/v1/default:history", "/v1/absent:history"] {
+        assert_eq!(status(&whole, path).await, "403", "{path} shows whether it exists");
+    }
+
+    // A new keyspace of that name may belong to others.
+    secured.admin("keyspace drop shop --yes");
+    secured.admin("keyspace create shop");
+    secured.admin("user grant whole --read shop");
+    for path in &paths {
+        assert_eq!([status(&whole, path).await, status(&all, path).await], ["403", "200"], "{path}");
     }
 }
 

@@ -20,11 +20,31 @@ const ROWS: [(&str, &[&str]); 21] = [
         "routing",
         &["Cluster/Status", "Cluster/Layout", "Cluster/ListKeyspaces", "Cluster/Identify", "Users/WhoAmI"],
     ),
-    ("get, scan", &["Kv/Get", "Kv/TransactGet", "Kv/Scan", "Feed/Watch", "Indexes/Query", "Cluster/Explain"]),
+    (
+        "get, scan",
+        &[
+            "Kv/Get",
+            "Kv/TransactGet",
+            "Kv/Scan",
+            "Feed/Watch",
+            "Indexes/Query",
+            "Cluster/Explain",
+            "Histories/SeekHistory",
+            "Histories/DrainHistory",
+            "Histories/ReadHistory",
+        ],
+    ),
     ("put, delete", &["Kv/Put", "Kv/Delete", "Kv/Transact"]),
     (
         "all of `status`",
-        &["Cluster/Hints", "Cluster/Workers", "Cluster/Top", "Cluster/Plan", "Restores/ListRestores"],
+        &[
+            "Cluster/Hints",
+            "Cluster/Workers",
+            "Cluster/Top",
+            "Cluster/Plan",
+            "Histories/ListHistories",
+            "Restores/ListRestores",
+        ],
     ),
     (
         "change keyspaces",
@@ -39,6 +59,7 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Indexes/DropIndex",
             "Restores/BeginRestore",
             "Sites/ChangeSites",
+            "Histories/KeepHistory",
             // These need several rights, and each user of the table has one.
             "Feed/ConfirmBackup",
             "Feed/CatchUp",
@@ -62,7 +83,7 @@ const ROWS: [(&str, &[&str]); 21] = [
     ("the files of", &["/", "/page/main.js"]),
     ("a key's replicas", &["/page/data/key?key=k"]),
     ("`/metrics`", &["/metrics", "/page/data/cluster", "/page/data/top"]),
-    ("get, scan and query", &["/v1/default"]),
+    ("get, scan, query", &["/v1/default", "/v1/redis:history"]),
     ("put and delete", &["PUT /v1/default/h", "DELETE /v1/default/h"]),
     ("list indexes", &["/v1/default:indexes", "Indexes/ListIndexes"]),
     ("the builds of indexes", &["/v1/default:indexes?builds=true"]),
@@ -136,6 +157,22 @@ async fn is_allowed(secured: &Secured, dialer: &Dialer, port: &str, call: &str) 
                 )
                 .await
         }
+        // These two choose their shards in the same field.
+        (_, "Histories/SeekHistory" | "Histories/DrainHistory") => {
+            let shards = Some(proto::HistoryShards { keyspace: "redis".into(), ..Default::default() });
+            dialer.call(node.client, &path, &proto::DrainHistoryRequest { shards, timeout_ms: 0 }).await
+        }
+        (_, "Histories/ReadHistory") => {
+            let shown = secured.admin("keyspace show redis -o json");
+            let log =
+                serde_json::from_str::<serde_json::Value>(&shown).expect("JSON")["history"]["log"].as_u64();
+            let from = Some(proto::HistoryPosition {
+                log: log.expect("a history"),
+                volume: 1,
+                ..Default::default()
+            });
+            dialer.call(node.client, &path, &proto::ReadHistoryRequest { from, ..Default::default() }).await
+        }
         (_, "Kv/Transact" | "Kv/TransactGet") => dialer.call(node.client, &path, &transaction()).await,
         // These have the key in the same field.
         (
@@ -171,7 +208,7 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
     let redis = section(secured.node());
     let secured =
         secured.start_with(&format!("client_ca_file = \"../company.pem\"\n{redis}[http]\napi = true"));
-    secured.admin("keyspace create redis --conflicts cas");
+    secured.admin("keyspace create redis --conflicts cas --history");
     let key = secured.read("cluster.key");
     // A user's column holds for a token and for a certificate.
     let user = |name: &str, right: &str| {
@@ -219,6 +256,7 @@ async fn each_cell_of_the_table_in_the_docs_is_true() {
 #[tokio::test]
 async fn strangers_and_users_without_rights_can_use_only_the_calls_of_a_short_list() {
     let secured = Secured::made(1).start_with("");
+    secured.admin("keyspace create redis --conflicts cas --history");
     let descriptors = [
         proto::DESCRIPTORS,
         tonic_health::pb::FILE_DESCRIPTOR_SET,

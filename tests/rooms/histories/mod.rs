@@ -1,5 +1,6 @@
-//! The histories in the cluster map: [`uses`] begins and ends logs, and [`volumes`] lets the time pass.
+//! The histories in the cluster map: [`uses`] begins and ends logs, and [`volumes`] lets the time pass. [`cursors`] has what readers keep.
 
+mod cursors;
 mod uses;
 mod volumes;
 

@@ -1,0 +1,71 @@
+//! The changes of a history.
+
+use std::collections::BTreeSet;
+
+use quoral::proto::HistoryPosition;
+use quoral::wire::history_cursor;
+use serde_json::{Value, json};
+
+use super::{ask, get, started};
+use crate::feed::quoral;
+
+#[test]
+fn a_loop_of_gets_brings_each_change_once() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    for name in ["shop", "other"] {
+        quoral(&cluster, 0, &format!("keyspace create {name} --conflicts cas --history"));
+    }
+    let page = |query: &str| get(node, &format!("/v1/shop:history?{query}")).is(200).json();
+    for number in 0..9 {
+        ask(node, &format!("PUT /v1/shop/k{number}?sort=%FF"), &[], "\"\u{9b}").is(204);
+    }
+    ask(node, "DELETE /v1/shop/k0?sort=%FF", &[], "").is(204);
+
+    let mut answer = page("from=10m&limit=3");
+    let mut numbers = BTreeSet::new();
+    loop {
+        let changes = answer["changes"].as_array().expect("a list");
+        assert!(changes.len() <= 3 && answer["closed"] == false, "{answer}");
+        assert!(
+            changes.iter().all(|change| numbers.insert(change["sequence_number"].to_string())),
+            "{answer}"
+        );
+        if answer["at_end"] == true {
+            break;
+        }
+        answer = page(&format!("limit=3&cursor={}", answer["cursor"].as_str().expect("a cursor")));
+    }
+    assert_eq!(numbers.len(), 10);
+    assert_eq!(page("from=now")["changes"], json!([]));
+
+    let of_key = page("key=azA&b64=true");
+    let [put, deleted] = &of_key["changes"].as_array().expect("a list")[..] else { panic!("{of_key}") };
+    assert_eq!((&put["sort_b64"], &put["new"]["value"]), (&json!("/w=="), &json!("\"\u{9b}")));
+    assert_eq!((&put["old"], &deleted["old"], &deleted["new"]), (&Value::Null, &put["new"], &Value::Null));
+    let printed = quoral(&cluster, 0, "history show shop k0 -o json");
+    assert_eq!(serde_json::from_str::<Value>(printed.lines().next().expect("a line")).expect("JSON"), *put);
+
+    let cursor = answer["cursor"].as_str().expect("a cursor");
+    let positions = history_cursor::read(cursor).expect("a cursor").into_iter();
+    // The first map began no log. So this one looks as if it was dropped.
+    let dropped =
+        history_cursor::write(&Vec::from_iter(positions.map(|at| HistoryPosition { log: 1, ..at })));
+    for (path, status, part) in [
+        ("default:history".to_owned(), 400, "has no history"),
+        ("absent:history".into(), 404, "no keyspace"),
+        ("shop:history/k0".into(), 400, "parameter key"),
+        ("shop:history?from=yesterday".into(), 400, "from"),
+        ("shop:history?key=".into(), 400, "key"),
+        ("shop:history?limit=0".into(), 400, "limit"),
+        ("shop:history?cursor=".into(), 400, "cursor"),
+        (format!("other:history?cursor={cursor}"), 400, "another keyspace"),
+        (format!("shop:history?cursor={}", of_key["cursor"].as_str().expect("a cursor")), 400, "one key"),
+        (format!("shop:history?cursor={dropped}"), 410, "no longer has"),
+    ] {
+        get(node, &format!("/v1/{path}")).refuses(status, part);
+    }
+    ask(node, "DELETE /v1/shop:history", &[], "").refuses(405, "GET, HEAD");
+    quoral(&cluster, 0, "keyspace update shop --no-history");
+    assert_eq!(page(&format!("cursor={cursor}"))["closed"], true);
+}
