@@ -106,6 +106,7 @@ fn operation(operation: proto::Operation) {
         Some(Asked::Annexes(request, _)) => again!(Annexes, request),
         Some(Asked::Runner(request, _)) => again!(Runner, request),
         Some(Asked::Fence(fence, _)) => again!(Fence, fence),
+        Some(Asked::FileChanges(request, _)) => again!(FileChanges, request),
         Some(Asked::ListJournal(request, _)) => again!(ListJournal, request),
         Some(Asked::FetchListed(request, _)) => again!(FetchListed, request),
         Some(Asked::BackupMarks(request, _)) => again!(BackupMarks, request),

@@ -1,12 +1,11 @@
 //! Tells the filers which keys have changes.
 //!
-//! A report may get lost: when a node stops, or when there are too many. The hidden index finds its keys again (rule 7).
+//! A report may get lost: when a node stops, when there are too many, or when the log has closed. `lingering.rs` finds its keys again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -19,7 +18,7 @@ use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::filing::FileChanges;
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::{LogId, Nodes, PartitionId};
+use crate::types::ids::{LogId, Nodes};
 use crate::types::key::Key;
 use crate::types::limits::{FILER_PAUSE, REPORT_GATHER, REPORT_KEYS, TIMEOUT_DEFAULT};
 use crate::types::log_position::Shard;
@@ -27,15 +26,8 @@ use crate::types::time::Mono;
 
 /// The most reports that a node has on their way.
 const OPEN_REPORTS: usize = 1_024;
-/// How many outboxes of one report are thrown away at a time.
-const DISCARD_WIDTH: usize = 16;
 
 impl History {
-    /// Has the changes of a key filed soon. If the log is closed, they are thrown away instead.
-    pub fn report(&self, log: LogId, partition: PartitionId, key: Key) {
-        self.consensus.unfiled.add(log, partition, key);
-    }
-
     /// Returns when all that was decided for these keys before the call is in pages. The keys must belong to the shard.
     /// It fails if the log is closed, or if the deadline comes first.
     pub async fn file(
@@ -119,24 +111,13 @@ impl History {
                         sending.join_next().await;
                     }
                     let request = FileChanges { log, shard, keys: keys.to_vec(), waits: false };
-                    sending.spawn(Box::pin(self.clone().send_report(request)));
+                    let history = self.clone();
+                    let deadline = self.coordinator.clock.mono() + TIMEOUT_DEFAULT;
+                    sending.spawn(async move { _ = history.tell_filer(&request, deadline).await });
                 }
             }
             sleep(REPORT_GATHER).await;
         }
-    }
-
-    async fn send_report(self: Arc<Self>, request: FileChanges) {
-        let deadline = self.coordinator.clock.mono() + TIMEOUT_DEFAULT;
-        let map = self.consensus.maps.current();
-        let id = request.log;
-        let Some(closed) = map.modes.histories.logs.get(&id).filter(|log| log.is_closed()) else {
-            let _ = self.tell_filer(&request, deadline).await;
-            return;
-        };
-        let (history, keyspace) = (&self, closed.keyspace);
-        let discard = |key: Key| async move { _ = history.discard(id, keyspace, &key, deadline).await };
-        stream::iter(request.keys).for_each_concurrent(DISCARD_WIDTH, discard).await;
     }
 
     pub(super) fn time_left(&self, deadline: Mono) -> Duration {
