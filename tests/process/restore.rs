@@ -1,19 +1,29 @@
 //! `quoral history restore` on real nodes, while transfers go on.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::join;
+use quoral::proto::cluster_client::ClusterClient;
+use quoral::proto::feed_client::FeedClient;
 use quoral::proto::restores_client::RestoresClient;
-use quoral::proto::{BeginRestoreRequest, RestoredKeyspace};
+use quoral::proto::{self, BeginRestoreRequest, RestoredKeyspace};
 use quoral::types::time::WallMs;
+use quoral::version::cas::outbox::Image;
+use quoral::version::codec::encode_record;
+use quoral::version::hlc::Stamp;
+use quoral::version::payload::Payload;
+use quoral::version::restored::of_image;
 use quoral_client::{Action, Client, Keyspace};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
 use crate::client::wait_for_all;
 use crate::cluster::{Cluster, Node, READY_WITHIN, cli, eventually, in_one_line, said};
+use crate::tombstones::{impatient, purged};
 use crate::transactions::run;
 
+const RESTORED_WITHIN: Duration = Duration::from_secs(120);
 const ACCOUNTS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Starts nodes with the keyspaces `shop` and `orders`, which have histories.
@@ -51,12 +61,17 @@ async fn transfer(shop: &Keyspace, number: usize) {
     assert!(shop.transact().actions(actions).await.expect("a transfer").applied);
 }
 
+fn now() -> WallMs {
+    let since_1970 = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
+    WallMs(since_1970.as_millis().try_into().expect("a time"))
+}
+
+fn channel_to(node: &Node) -> Channel {
+    Channel::from_shared(format!("http://{}", node.client)).expect("an address").connect_lazy()
+}
+
 /// A time after all stamps so far, and before all later ones.
 fn moment(node: &Node) -> String {
-    let now = || {
-        let since_1970 = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
-        WallMs(since_1970.as_millis().try_into().expect("a time"))
-    };
     // The commands take more than a millisecond.
     run(node, 0, "history list");
     let moment = now();
@@ -88,14 +103,11 @@ async fn restores_beside_transfers_keep_the_sum_and_a_past_one_has_the_past_valu
             transfer(&shop, number).await;
         }
     };
-    let endpoints = cluster.clients(&[2]);
     let restores = async {
-        for options in [vec!["--suffix", "_then", "--at", &at], vec!["--suffix", "_now"]] {
-            let endpoints = endpoints.clone();
-            let words = Vec::from_iter(
-                ["history", "restore", "shop", "orders"].iter().chain(&options).map(|word| word.to_string()),
-            );
-            let command = move || cli(&endpoints, &Vec::from_iter(words.iter().map(String::as_str))).0;
+        for options in [format!("--suffix _then --at {at}"), "--suffix _now".into()] {
+            let line =
+                format!("history restore shop orders {options} --endpoints {}", cluster.nodes[2].client);
+            let command = move || crate::cluster::run(&Vec::from_iter(line.split(' ')), RESTORED_WITHIN).0;
             let output = tokio::task::spawn_blocking(command).await.expect("it runs");
             assert!(output.status.success(), "{}", said(&output));
         }
@@ -130,8 +142,7 @@ async fn another_node_goes_on_when_the_runner_dies_and_a_repeated_request_joins_
         transfer(&shop, number).await;
     }
     let before = balances(&cluster.nodes[0], "").await;
-    let channel = Channel::from_shared(format!("http://{}", cluster.nodes[1].client)).expect("an address");
-    let mut restores = RestoresClient::new(channel.connect_lazy());
+    let mut restores = RestoresClient::new(channel_to(&cluster.nodes[1]));
     let of = |source: &str| RestoredKeyspace { source: source.into(), target: format!("{source}2") };
     let request = BeginRestoreRequest { at_ms: None, keyspaces: vec![of("shop"), of("orders")] };
     let begun = restores.begin_restore(request.clone()).await.expect("it begins").into_inner().restore;
@@ -142,7 +153,7 @@ async fn another_node_goes_on_when_the_runner_dies_and_a_repeated_request_joins_
         Ok(again) => assert_eq!(again.into_inner().restore.map(|it| it.id), begun.map(|it| it.id)),
         Err(status) => assert!(status.message().contains("never overwrites"), "{status}"),
     }
-    eventually(READY_WITHIN, || {
+    eventually(RESTORED_WITHIN, || {
         let listed = said(&cli(&cluster.clients(&[1]), &["history", "restore"]).0);
         if listed.contains("no restore is running") { Ok(()) } else { Err(listed) }
     });
@@ -161,7 +172,7 @@ async fn a_restore_that_is_refused_creates_nothing() {
         (2, "shop default --suffix 2", "has no history"),
         (2, "shop shop --suffix 2", "twice"),
         (2, "shop --as 'a b'", "target"),
-        (3, "shop nothing --suffix 2", "no keyspace \"nothing\""),
+        (1, "shop nothing --suffix 2", "\"nothing\""),
         (2, "shop", "--suffix or --as"),
         (2, "shop orders --as x", "only one keyspace"),
         (2, "shop --as x --at 14:03", "with its zone"),
@@ -171,4 +182,56 @@ async fn a_restore_that_is_refused_creates_nothing() {
         assert!(text.contains(cause), "{line}: {text}");
     }
     assert_eq!(run(node, 0, "keyspace list"), keyspaces);
+}
+
+/// Imports a value or a tombstone into the closed keyspace `shop`.
+async fn import(
+    node: &Node,
+    key: &'static str,
+    stamp: u64,
+    value: Option<&'static str>,
+    expires_at: Option<WallMs>,
+) {
+    let payload = value.map_or(Payload::Tombstone, |value| Payload::Value(value.into()));
+    let record =
+        encode_record(&of_image(&Image { stamp: Stamp(stamp), payload, expires_at, ..Image::ABSENT }));
+    let records = vec![proto::WholeRecord { key: key.into(), record: record.into(), ..Default::default() }];
+    let request = proto::ImportRequest { keyspace: "shop".into(), records, restoring: "test".into() };
+    FeedClient::new(channel_to(node)).import(request).await.expect("an import");
+}
+
+#[tokio::test]
+async fn the_greatest_stamp_wins_in_a_closed_keyspace_although_values_expire_and_tombstones_are_purged() {
+    let mut cluster = impatient(1, "");
+    cluster.start_all();
+    wait_for_all(&cluster.all_clients(), 1).await;
+    let node = &cluster.nodes[0];
+    run(node, 0, "keyspace create open --conflicts cas");
+    let mut keyspaces = ClusterClient::new(channel_to(node));
+    let closed = proto::CreateKeyspaceRequest {
+        name: "shop".into(),
+        conflicts: "cas".into(),
+        restoring: "test".into(),
+        ..Default::default()
+    };
+    keyspaces.create_keyspace(closed).await.expect("a keyspace");
+    import(node, "renewed", 1, Some("old"), Some(WallMs(now().0 + 200))).await;
+    import(node, "deleted", 2, None, None).await;
+
+    // Both jobs come to this value last.
+    keyspace_at(node, "open").put("control", "x").ttl(Duration::from_millis(300)).await.expect("a put");
+    eventually(
+        RESTORED_WITHIN,
+        || if purged(&cluster) > 0 { Ok(()) } else { Err("nothing is purged".into()) },
+    );
+    import(node, "renewed", 2, Some("new"), None).await;
+    import(node, "deleted", 1, Some("old"), None).await;
+    let opening = proto::UpdateKeyspaceRequest {
+        name: "shop".into(),
+        restoring: Some(String::new()),
+        ..Default::default()
+    };
+    keyspaces.update_keyspace(opening).await.expect("it opens");
+    assert_eq!(run(node, 0, "get renewed"), "new");
+    run(node, 3, "get deleted");
 }

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Node, cli, eventually, http_get, run, said};
 use crate::repair::metric;
 
 /// Nodes that purge tombstones after about three seconds.
-fn impatient(count: u16, more: &str) -> Cluster {
+pub fn impatient(count: u16, more: &str) -> Cluster {
     let cluster = Cluster::made(count);
     let bootstrap = cluster.bootstrap();
     let repair = "[repair]\ntombstone_grace_ms = 3000\nmessage_age_ms = 2000\ninterval_ms = 300\n";
@@ -52,7 +52,7 @@ fn wait_for_items(cluster: &Cluster, expected: u64) {
     });
 }
 
-fn purged(cluster: &Cluster) -> u64 {
+pub fn purged(cluster: &Cluster) -> u64 {
     let of = |node: &Node| metric(node, "quoral_repair_tombstones_purged_total").expect("a metric");
     cluster.nodes.iter().map(of).sum()
 }
