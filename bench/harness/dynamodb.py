@@ -41,6 +41,7 @@ IN_FLIGHT_PER_ADDRESS = 21
 # Among so many random keys, no insert meets the item of an earlier one.
 UNUSED_KEYS = 10**15
 QUERY = {"TableName": TABLE, "KeyConditionExpression": "pk = :pk", "ExpressionAttributeValues": {":pk": {"S": KEY}}}
+STREAM_OPERATIONS = ("DescribeStream", "GetShardIterator", "GetRecords")
 FIELDS = {"per second": "per_second", "CPU µs": "server_cpu_us"}
 
 
@@ -64,12 +65,15 @@ class Server(NamedTuple):
     pids: list[int]
     # Makes the nodes of other servers stand still, or wakes its own.
     turn: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
+    # Waits for the work that the nodes do after they have answered.
+    finish: Callable[[], None] = lambda: None
 
 
 def api_request(operation: str, parameters: Mapping[str, object], expected_items: int = 0) -> Request:
+    service = "DynamoDBStreams" if operation in STREAM_OPERATIONS else "DynamoDB"
     headers = {
         "Content-Type": "application/x-amz-json-1.0",
-        "X-Amz-Target": f"DynamoDB_20120810.{operation}",
+        "X-Amz-Target": f"{service}_20120810.{operation}",
         # dynalite requires these two headers. Neither server checks the signature.
         "X-Amz-Date": "20260101T000000Z",
         "Authorization": "AWS4-HMAC-SHA256 Credential=bench/20260101/us-east-1/dynamodb/aws4_request, "
@@ -91,7 +95,7 @@ def call(server: Server, operation: str, **parameters: object) -> Any:
         sys.exit(f"bench: {operation} has failed: {problem}")
 
 
-def create_table(server: Server, **key_types: str) -> None:
+def create_table(server: Server, stream: object = None, **key_types: str) -> None:
     call(
         server,
         "CreateTable",
@@ -99,6 +103,7 @@ def create_table(server: Server, **key_types: str) -> None:
         KeySchema=[{"AttributeName": name, "KeyType": kind} for name, kind in key_types.items()],
         AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in key_types],
         BillingMode="PAY_PER_REQUEST",
+        **({"StreamSpecification": stream} if stream else {}),
     )
     while call(server, "DescribeTable", TableName=TABLE)["Table"]["TableStatus"] != "ACTIVE":
         time.sleep(0.1)
@@ -178,6 +183,7 @@ def send(server: Server, request: Request, keys: int, seconds: int) -> Figures:
             command = [*wrk, f"http://{address}", "--", seed, *arguments]
             loads.append(running.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True)))
         counts, micros = zip(*(map(int, output(process).split()[-2:]) for process in loads))
+    server.finish()
     cpu_seconds = usage_of(server.pids).since(before).seconds
     return {"per_second": sum(counts) / max(micros) * 1e6, "server_cpu_us": cpu_seconds / sum(counts) * 1e6}
 
@@ -300,7 +306,8 @@ def measure_statements(run: Run) -> None:
 def measure_attempts(run: Run) -> None:
     check_ready(run, "wrk")
     of_sdk = {"amz-sdk-invocation-id": "new in each request", "amz-sdk-request": "attempt=1; max=3"}
-    put = api_request("PutItem", {"TableName": TABLE, "Item": item(pk=KEY, data=random_value(run.value_bytes or 1_000))})
+    value = random_value(run.value_bytes or 1_000)
+    put = api_request("PutItem", {"TableName": TABLE, "Item": item(pk=KEY, data=value)})
     addition = {"UpdateExpression": "ADD hits :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
     add = api_request("UpdateItem", {"TableName": TABLE, "Key": item(pk="counter"), **addition})
     with run.cluster("now", 3) as cluster:
