@@ -75,13 +75,17 @@ impl Answer<'_> {
 impl History {
     /// A map that is no older than the log. It lacks the log only if that is no longer kept.
     pub async fn map_for(&self, log: LogId) -> Result<Arc<ClusterMap>, Failure> {
-        let found = self.map_where(|map| map.version.0 >= log.0).await;
-        found.map_err(|_| match self.consensus.maps.reaches_majority(&self.consensus.links) {
-            true => {
-                Invalid::new("log", format!("is {log}, but the cluster has never had this history")).into()
-            }
-            false => outdated_map(),
-        })
+        let is_new_enough = |map: &ClusterMap| map.version.0 >= log.0;
+        if let Ok(map) = self.map_where(is_new_enough).await {
+            return Ok(map);
+        }
+        // A consumer gives up after a refusal. So it must not follow from slow peers, or from a disk that can't store their map.
+        let decided = Box::pin(self.consensus.maps.of_majority(&self.consensus.links)).await;
+        let map = decided.map_err(|_| outdated_map())?;
+        if is_new_enough(&map) {
+            return Ok(map);
+        }
+        Err(Invalid::new("log", format!("is {log}, but the cluster has never had this history")).into())
     }
 
     /// Returns the next changes. After a quarter of its time it reads no further page.
