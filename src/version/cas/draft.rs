@@ -83,7 +83,7 @@ impl Draft {
         let none = Receipts::default();
         let receipts = base.map_or(&none, |base| &base.receipts);
         let mut register = base.map_or(Register::ABSENT, |base| base.register.clone());
-        let log = logging.log_of(&register);
+        let log = logging.log_of(register.outbox.as_deref());
         let of_closed_log = register.outbox.take_if(|outbox| Some(outbox.log) != log);
         let mut draft = Draft {
             register,

@@ -1,5 +1,6 @@
 //! The changes of a key that are not yet in its keyspace's history. They are part of the register, so each is decided together with
-//! its value, and goes wherever that goes. The types are a stored format, from level 14 on.
+//! its value, and goes wherever that goes. The types are a stored format, from level 14 on. `version.rs` reads and changes
+//! the outbox of a register.
 //!
 //! Invariants:
 //! 1. An outbox is never empty, and the stamps of its entries grow.
@@ -7,12 +8,9 @@
 //!    stored once, and a delete or a release needs no room on a disk.
 //! 3. An outbox belongs to one log, and its entries never pass into another.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::version::Register;
 use crate::types::ids::{LogId, MapVersion};
 use crate::types::limits::{OUTBOX_BYTES, OUTBOX_ENTRY_BYTES};
 use crate::types::time::WallMs;
@@ -34,11 +32,6 @@ impl Image {
     /// A key that has no record.
     pub const ABSENT: Image =
         Image { stamp: Stamp(0), payload: Payload::Tombstone, kind: ValueKind::Bytes, expires_at: None };
-
-    pub fn of(register: &Register) -> Image {
-        let Register { stamp, kind, expires_at, .. } = *register;
-        Image { stamp, payload: register.payload.clone(), kind, expires_at }
-    }
 
     /// `None` for a tombstone. The time of expiry is not looked at.
     pub fn value(&self) -> Option<&Bytes> {
@@ -125,66 +118,10 @@ impl Logging {
     /// It begins no outbox, and goes on with any that it finds.
     pub const UNKNOWN: Logging = Logging { as_of: MapVersion(0), open: None };
 
-    /// The log that gets the next change of this register. The coordinator's map may be older than the log of the outbox. If it
+    /// The log that gets the next change of a key with this outbox. The coordinator's map may be older than the log of the outbox. If it
     /// took that log for a closed one, it would throw acknowledged changes away.
-    pub fn log_of(self, register: &Register) -> Option<LogId> {
-        let found = register.outbox.as_ref().map(|outbox| outbox.log);
+    pub fn log_of(self, outbox: Option<&Outbox>) -> Option<LogId> {
+        let found = outbox.map(|outbox| outbox.log);
         found.filter(|log| log.0 > self.as_of.0).or(self.open)
-    }
-}
-
-impl Register {
-    /// The outbox, if it belongs to this log.
-    pub fn outbox_of(&self, log: LogId) -> Option<&Outbox> {
-        self.outbox.as_deref().filter(|outbox| outbox.log == log)
-    }
-
-    /// The register as a reader gets it.
-    pub fn without_outbox(&self) -> Register {
-        Register { outbox: None, ..self.clone() }
-    }
-
-    /// The changes that wait for this log. The oldest is first.
-    pub fn changes(&self, log: LogId) -> Vec<Change> {
-        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return Vec::new() };
-        let later_images = entries.iter().skip(1).map(|next| next.old.clone()).chain([Image::of(self)]);
-        let change = |(entry, later): (&Entry, Image)| Change {
-            wall: entry.wall,
-            origin: entry.origin,
-            old: entry.old.clone(),
-            // The stamp of a tombstone may have moved on since.
-            new: Image { stamp: entry.stamp, ..later },
-        };
-        entries.iter().zip(later_images).map(change).collect()
-    }
-
-    /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent.
-    pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, wall: WallMs, origin: Origin) {
-        let mut outbox = self.outbox.take();
-        if let Some(log) = log
-            && (self.value().is_some() || new.value().is_some())
-        {
-            let outbox = outbox.get_or_insert_with(|| Arc::new(Outbox { log, entries: Vec::new() }));
-            assert_eq!(outbox.log, log, "entries would pass into another log");
-            Arc::make_mut(outbox).entries.push(Entry {
-                stamp: new.stamp,
-                wall,
-                origin,
-                old: Image::of(self),
-            });
-        }
-        let Image { stamp, payload, kind, expires_at } = new;
-        *self = Register { stamp, payload, kind, expires_at, hold: None, outbox };
-    }
-
-    /// Returns whether it has removed an entry.
-    pub(super) fn trim(&mut self, Trim { log, up_to }: Trim) -> bool {
-        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return false };
-        let filed = entries.partition_point(|entry| entry.stamp <= up_to);
-        if filed > 0 {
-            let entries = entries[filed..].to_vec();
-            self.outbox = (!entries.is_empty()).then(|| Arc::new(Outbox { log, entries }));
-        }
-        filed > 0
     }
 }

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::holder::Holder;
-use super::outbox::Outbox;
+use super::outbox::{Change, Entry, Image, Origin, Outbox, Trim};
 use super::receipts::Receipts;
-use crate::types::ids::{MapVersion, Nonce};
+use crate::types::ids::{LogId, MapVersion, Nonce};
 use crate::types::limits::CAS_QUIET;
 use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
@@ -169,6 +169,69 @@ impl Register {
         let change = self.hold.as_ref().and_then(|hold| hold.change.as_ref());
         let unfiled = self.outbox.as_deref().map_or(0, Outbox::bytes);
         self.payload.bytes() + change.map_or(0, |change| change.payload.bytes()) + unfiled
+    }
+}
+
+impl Image {
+    pub fn of(register: &Register) -> Image {
+        let Register { stamp, kind, expires_at, .. } = *register;
+        Image { stamp, payload: register.payload.clone(), kind, expires_at }
+    }
+}
+
+impl Register {
+    /// The outbox, if it belongs to this log.
+    pub fn outbox_of(&self, log: LogId) -> Option<&Outbox> {
+        self.outbox.as_deref().filter(|outbox| outbox.log == log)
+    }
+
+    /// The register as a reader gets it.
+    pub fn without_outbox(&self) -> Register {
+        Register { outbox: None, ..self.clone() }
+    }
+
+    /// The changes that wait for this log. The oldest is first.
+    pub fn changes(&self, log: LogId) -> Vec<Change> {
+        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return Vec::new() };
+        let later_images = entries.iter().skip(1).map(|next| next.old.clone()).chain([Image::of(self)]);
+        let change = |(entry, later): (&Entry, Image)| Change {
+            wall: entry.wall,
+            origin: entry.origin,
+            old: entry.old.clone(),
+            // The stamp of a tombstone may have moved on since.
+            new: Image { stamp: entry.stamp, ..later },
+        };
+        entries.iter().zip(later_images).map(change).collect()
+    }
+
+    /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent.
+    pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, wall: WallMs, origin: Origin) {
+        let mut outbox = self.outbox.take();
+        if let Some(log) = log
+            && (self.value().is_some() || new.value().is_some())
+        {
+            let outbox = outbox.get_or_insert_with(|| Arc::new(Outbox { log, entries: Vec::new() }));
+            assert_eq!(outbox.log, log, "entries would pass into another log");
+            Arc::make_mut(outbox).entries.push(Entry {
+                stamp: new.stamp,
+                wall,
+                origin,
+                old: Image::of(self),
+            });
+        }
+        let Image { stamp, payload, kind, expires_at } = new;
+        *self = Register { stamp, payload, kind, expires_at, hold: None, outbox };
+    }
+
+    /// Returns whether it has removed an entry.
+    pub(super) fn trim(&mut self, Trim { log, up_to }: Trim) -> bool {
+        let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return false };
+        let filed = entries.partition_point(|entry| entry.stamp <= up_to);
+        if filed > 0 {
+            let entries = entries[filed..].to_vec();
+            self.outbox = (!entries.is_empty()).then(|| Arc::new(Outbox { log, entries }));
+        }
+        filed > 0
     }
 }
 
