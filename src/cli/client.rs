@@ -183,6 +183,13 @@ impl Client {
         Ok(Client { inner: self.routed()?, ..self.clone() })
     }
 
+    /// Like [`Client::with_all_nodes`], but it knows them when it returns. So it can outlive the node that it has asked first.
+    pub async fn knowing_all_nodes(&self) -> Result<Client, CliError> {
+        let client = self.with_all_nodes()?;
+        client.inner.refresh().await?;
+        Ok(client)
+    }
+
     /// The addresses that the user gave, without discovered nodes.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints

@@ -171,8 +171,7 @@ impl ShowArgs {
         let plan = self.plan(&client, key).await.map_err(not_found)?;
         self.tell_beginning(&plan.history);
         let lines = Lines { keys: KeyFormat::new(numbers), is_json: global.json() };
-        // A command that runs for months must outlive the node that it has asked first.
-        let client = if self.follow { client.with_all_nodes()? } else { client };
+        let client = if self.follow { client.knowing_all_nodes().await? } else { client };
         if self.print(&client, &plan, &lines, stdout).await? {
             return self.finish(plan);
         }
