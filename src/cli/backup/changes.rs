@@ -3,9 +3,10 @@
 //! Trouble with a history never costs a backup its records. The backup then has no changes of that keyspace, and the next one
 //! begins where this one should have begun.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::save::{Saver, Writer};
@@ -15,11 +16,12 @@ use crate::backup::changes::{Moment, Recorder, SavedChanges};
 use crate::backup::manifest::Tip;
 use crate::backup::names::ChainKind;
 use crate::backup::segment::Event;
+use crate::cli::client::Client;
 use crate::cli::history::shards::{ShardReader, drain, seek};
 use crate::cli::output::{CliError, Exit, note};
 use crate::cli::progress::{Progress, thousands};
 use crate::proto::seek_history_request::Start;
-use crate::proto::{self, HistoryPosition, KeyspaceInfo};
+use crate::proto::{self, HistoryChange, HistoryPosition, KeyspaceInfo};
 use crate::types::ids::LogId;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
@@ -30,6 +32,8 @@ const RETRY_FOR: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Two passes usually do. More are needed only while nodes issue stamps of the past.
 const PASSES_MAX: u32 = 100;
+/// A node reads the pages of a shard one after the other, while all shards grow at once. Each answer has about 1 MiB at most.
+const SHARDS_AT_ONCE: usize = 16;
 
 /// Saves the changes of all keyspaces of one backup.
 pub struct ChangeSaver<'a> {
@@ -185,7 +189,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Drains all shards, and saves what is new in them. `see` gets the time and the stamp of each change.
+    /// Drains all shards, and saves what is new in them. `see` gets the time and the stamp of each change. After an error
+    /// the reader must not be used again.
     async fn pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
         let client = &self.saver.cluster.client;
         let name = &self.keyspace.name;
@@ -196,12 +201,21 @@ impl Reader<'_> {
         let mut recorder = Recorder::default();
         let mut progress = Progress::new("backup", 0.0);
         let mut count = 0;
+        let mut shards = VecDeque::new();
         for (next, end) in self.next.iter_mut().zip(ends) {
-            if read_position(*next) >= read_position(end) {
-                continue;
+            if read_position(*next) < read_position(end) {
+                shards.push_back(ShardReader::new(*next, Some(end)));
+                *next = end;
             }
-            let mut shard = ShardReader::new(*next, Some(end));
-            while let Some(changes) = patiently(async || shard.next(client).await).await? {
+        }
+        // The shards take turns, because the oldest pages of all of them leave the window first.
+        while !shards.is_empty() {
+            let mut reads = Vec::new();
+            for shard in shards.drain(..shards.len().min(SHARDS_AT_ONCE)) {
+                reads.push(read_on(shard, client));
+            }
+            for (shard, changes) in try_join_all(reads).await?.into_iter().flatten() {
+                shards.push_back(shard);
                 for change in changes {
                     let (key, change) = read_change(change)?;
                     let (key, sort) = (&key.partition_key()[..], &key.sort_key()[..]);
@@ -216,11 +230,19 @@ impl Reader<'_> {
                 writer.flush_if_large().await?;
                 progress.tell(&format!("{name}, {} changes", thousands(count)), None);
             }
-            *next = end;
         }
         self.changes.tip = writer.finish().await?;
         Ok(())
     }
+}
+
+/// Gives the reader back with its next changes. `None` at its end.
+async fn read_on(
+    mut shard: ShardReader,
+    client: &Client,
+) -> Result<Option<(ShardReader, Vec<HistoryChange>)>, CliError> {
+    let changes = patiently(async || shard.next(client).await).await?;
+    Ok(changes.map(|changes| (shard, changes)))
 }
 
 async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, CliError>) -> Result<T, CliError> {
