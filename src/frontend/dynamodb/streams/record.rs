@@ -1,4 +1,5 @@
-//! Turns a change of a table into the record of a stream. A stored item is the JSON that the client has written, so it is its own image.
+//! Turns a change of a table into the record of a stream. An item is stored as typed JSON in one canonical form. So it is its
+//! own image, and equal items have equal bytes.
 
 use serde_json::json;
 
