@@ -51,6 +51,7 @@ pub mod cut;
 pub mod filer;
 pub mod lanes;
 pub mod page;
+pub mod ranges;
 pub mod rotation;
 pub mod search;
 pub mod waiters;

@@ -4,6 +4,7 @@
 //! in the map, so a node that takes over repeats only a few seconds, or the partitions that were being copied.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::api::history::{HistoryPage, HistoryRead};
 use crate::api::requests::ScanSegment;
 use crate::api::{ScanPage, ScanRequest};
 use crate::history::cut::{self, Passes};
+use crate::history::ranges::Ranges;
 use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
 use crate::ring::layout::ClusterMap;
@@ -150,21 +152,22 @@ impl Run<'_> {
     /// Copies partitions until their progress should be noted. `None` if the task has ended meanwhile.
     async fn copy(&self, target: KeyspaceId) -> Result<Option<Progress>, Failure> {
         let part = &self.restore.parts[&target];
-        let mut partitions = part.copied_partitions;
+        let mut ranges = Ranges::new(self.map.partitions, part.copied_partitions);
         let mut items = part.copied_items;
-        while partitions < self.map.partitions.count() && self.now() < self.note_at {
-            let some = self.map.partitions.all().skip(partitions as usize).take(RESTORE_PAGES_AT_ONCE);
-            let mut cursors: Vec<(PartitionId, Bytes)> = some.zip(std::iter::repeat(Bytes::new())).collect();
-            partitions += cursors.len() as u32;
+        while ranges.copied() < self.map.partitions.count() && self.now() < self.note_at {
+            let mut cursors =
+                Vec::from_iter(ranges.wanted().into_iter().zip(std::iter::repeat(Bytes::new())));
+            let mut rounds = 0;
             while !cursors.is_empty() {
+                rounds += 1;
                 let began = self.now();
                 let mut scans = Vec::new();
-                for (partition, cursor) in std::mem::take(&mut cursors) {
-                    scans.push(self.scan(part, partition, cursor));
+                for (range, cursor) in std::mem::take(&mut cursors) {
+                    scans.push(self.scan(part, range, cursor));
                 }
                 let mut images = Vec::new();
-                for (partition, mut page) in try_join_all(scans).await? {
-                    cursors.extend(page.cursor.take().map(|cursor| (partition, cursor)));
+                for (range, mut page) in try_join_all(scans).await? {
+                    cursors.extend(page.cursor.take().map(|cursor| (range, cursor)));
                     images.extend(images_of(page, self.restore.cut));
                 }
                 items += images.len() as u64;
@@ -172,16 +175,17 @@ impl Run<'_> {
                     return Ok(None);
                 }
             }
+            ranges.advance(rounds);
         }
-        Ok(Some(Progress::Copied { target, partitions, items }))
+        Ok(Some(Progress::Copied { target, partitions: ranges.copied(), items }))
     }
 
     async fn scan(
         &self,
         part: &Part,
-        partition: PartitionId,
+        range: RangeInclusive<PartitionId>,
         cursor: Bytes,
-    ) -> Result<(PartitionId, ScanPage), Failure> {
+    ) -> Result<(RangeInclusive<PartitionId>, ScanPage), Failure> {
         let source = self.map.modes.histories.logs.get(&part.log).ok_or_else(outdated_map)?.keyspace;
         let request = ScanRequest {
             keyspace: part.source.clone(),
@@ -193,13 +197,13 @@ impl Run<'_> {
             reverse: false,
             skip_damaged: false,
             cursor,
-            segment: Some(ScanSegment { first: partition, last: partition, after: None }),
+            segment: Some(ScanSegment { first: *range.start(), last: *range.end(), after: None }),
             r: None,
             timeout: STEP_WITHIN,
         };
         let coordinator = &self.history.coordinator;
         let page = retried(|| coordinator.scan_page(Permitted::by_restore(request.clone(), source))).await?;
-        Ok((partition, page))
+        Ok((range, page))
     }
 
     async fn find_ends(&self) -> Result<Ends, Failure> {
