@@ -5,14 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::guard::{AsAdmin, AsMonitor};
-use super::valid::Valid;
-use super::{ChangeKeyspaceError, KvHandler};
-use crate::net::transport::BoxFuture;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
-use crate::security::login::Caller;
-use crate::types::error::Failure;
 use crate::types::ids::{LogId, NodeId};
 use crate::types::key::{Key, Position};
 use crate::types::log_position::{LogPosition, Shard};
@@ -104,50 +98,4 @@ impl FoundLog {
         let partitions = self.map.partitions;
         vec![self.log.shard_of(partitions, partitions.of(Position::of(&self.log.name, key)))]
     }
-}
-
-/// Serves the readers of histories.
-///
-/// Reads, seeks and drains need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They fail with
-/// [`Cause::FeedGap`](crate::types::error::Cause::FeedGap) if the log or the position is no longer kept.
-pub trait HistoryHandler: KvHandler {
-    /// Finds the log with this `id`, or else the newest one of the keyspace. It checks only the login, so the front end must tell nothing
-    /// of the log until one of the next three calls has succeeded.
-    fn find_history<'a>(
-        &'a self,
-        caller: &'a Caller,
-        keyspace: &'a str,
-        id: Option<LogId>,
-    ) -> BoxFuture<'a, Result<FoundLog, Failure>>;
-
-    /// It does not wait for new changes. A position beyond the end is invalid.
-    fn read_history<'a>(
-        &'a self,
-        caller: &'a Caller,
-        request: Valid<HistoryRead>,
-    ) -> BoxFuture<'a, Result<HistoryPage, Failure>>;
-
-    fn seek_history<'a>(
-        &'a self,
-        caller: &'a Caller,
-        log: LogId,
-        shard: Shard,
-        start: Start,
-        timeout: Duration,
-    ) -> BoxFuture<'a, Result<LogPosition, Failure>>;
-
-    /// Files all that was committed before the call, in one shard or in all. Returns the end of each of them after that.
-    fn drain_history<'a>(
-        &'a self,
-        caller: &'a Caller,
-        log: LogId,
-        shard: Option<Shard>,
-        timeout: Duration,
-    ) -> BoxFuture<'a, Result<Vec<LogPosition>, Failure>>;
-
-    /// Asks the other members only if the cluster has a log.
-    fn histories(&self, by: AsMonitor) -> BoxFuture<'_, HistoriesView>;
-
-    /// Sets the window of all histories. Returns the version of the map that has it.
-    fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
 }

@@ -29,14 +29,14 @@ use tokio::sync::mpsc;
 use self::batch::{BatchRequest, ItemOutcome};
 use self::feed::{CatchUpPage, CatchUpRequest, ImportRequest, Marks, SiteImport, WatchPage, WatchRequest};
 use self::guard::{AsAdmin, AsBackup, AsMirror, AsMonitor, AsUserAdmin, Guard};
-pub use self::history::HistoryHandler;
+use self::history::{FoundLog, HistoriesView, HistoryPage, HistoryRead, Start};
 use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
 pub use self::requests::{
     ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, Invocation, LeftOut, ScanEntry,
     ScanPage, ScanRequest, WriteDone, WriteRequest,
 };
-use self::restore::RestoreHandler;
+use self::restore::{RestoreError, RestoreRequest, RestoreView};
 use self::top::ClusterTop;
 use self::transaction::{TransactDone, TransactGetRequest, TransactRequest};
 use self::valid::Valid;
@@ -56,7 +56,8 @@ use crate::security::users::{UserChange, UserError};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid};
-use crate::types::ids::{KeyspaceId, LinkId, MapVersion, NodeId};
+use crate::types::ids::{KeyspaceId, LinkId, LogId, MapVersion, NodeId};
+use crate::types::log_position::{LogPosition, Shard};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::sizes::KeyspaceSize;
 use crate::types::time::WallMs;
@@ -238,6 +239,65 @@ pub trait RedisHandler: KvHandler {
         request: Valid<TransactRequest>,
         held: Option<transaction::HeldKeys>,
     ) -> BoxFuture<'a, Result<TransactDone, Failure>>;
+}
+
+/// Serves the readers of histories.
+///
+/// Reads, seeks and drains need the right `read` for the whole keyspace, or for all keyspaces if that one was dropped. They fail with
+/// [`Cause::FeedGap`] if the log or the position is no longer kept.
+pub trait HistoryHandler: KvHandler {
+    /// Finds the log with this `id`, or else the newest one of the keyspace. It checks only the login, so the front end must tell nothing
+    /// of the log until one of the next three calls has succeeded.
+    fn find_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        keyspace: &'a str,
+        id: Option<LogId>,
+    ) -> BoxFuture<'a, Result<FoundLog, Failure>>;
+
+    /// It does not wait for new changes. A position beyond the end is invalid.
+    fn read_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: Valid<HistoryRead>,
+    ) -> BoxFuture<'a, Result<HistoryPage, Failure>>;
+
+    fn seek_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Shard,
+        start: Start,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<LogPosition, Failure>>;
+
+    /// Files all that was committed before the call, in one shard or in all. Returns the end of each of them after that.
+    fn drain_history<'a>(
+        &'a self,
+        caller: &'a Caller,
+        log: LogId,
+        shard: Option<Shard>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<LogPosition>, Failure>>;
+
+    /// Asks the other members only if the cluster has a log.
+    fn histories(&self, by: AsMonitor) -> BoxFuture<'_, HistoriesView>;
+
+    /// Sets the window of all histories. Returns the version of the map that has it.
+    fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
+}
+
+/// Begins restores, which the nodes then carry out by themselves.
+pub trait RestoreHandler: Guarded {
+    /// Creates the targets, closed. If the same restore is running already, this returns it and changes nothing.
+    fn begin_restore(
+        &self,
+        by: AsAdmin,
+        request: RestoreRequest,
+    ) -> BoxFuture<'_, Result<RestoreView, RestoreError>>;
+
+    /// The restores in the newest cluster map, the oldest first.
+    fn restores(&self, by: AsMonitor) -> BoxFuture<'_, Result<Vec<RestoreView>, Failure>>;
 }
 
 /// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.

@@ -1,12 +1,8 @@
 //! Restores keyspaces from their histories, as they were at one moment. `src/history/cut.rs` says how.
 
-use super::Guarded;
-use super::guard::{AsAdmin, AsMonitor};
-use crate::net::transport::BoxFuture;
 use crate::ring::layout::ClusterMap;
 pub use crate::ring::new_restore::{RestoreError, RestoreOf, RestoreRequest};
 use crate::ring::restores::Part;
-use crate::types::error::Failure;
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::time::WallMs;
 
@@ -49,17 +45,4 @@ impl RestoreView {
             problem: map.restore_problem(restore),
         })
     }
-}
-
-/// Begins restores, which the nodes then carry out by themselves.
-pub trait RestoreHandler: Guarded {
-    /// Creates the targets, closed. If the same restore is running already, this returns it and changes nothing.
-    fn begin_restore(
-        &self,
-        by: AsAdmin,
-        request: RestoreRequest,
-    ) -> BoxFuture<'_, Result<RestoreView, RestoreError>>;
-
-    /// The restores in the newest cluster map, the oldest first.
-    fn restores(&self, by: AsMonitor) -> BoxFuture<'_, Result<Vec<RestoreView>, Failure>>;
 }

@@ -5,31 +5,24 @@
 //! stream, and a table's recovery. It closes with its last use, and stays listed until its last volume is dropped.
 //! `src/ring/history_uses.rs` changes the uses, and `src/ring/volumes.rs` the volumes.
 //!
-//! Invariants, which the decoder checks:
+//! Invariants, which the decoder checks (`src/ring/history_checks.rs`):
 //! 1. The volumes have consecutive numbers, up to the newest one, which is not sealed. There are volumes exactly if there are logs.
 //! 2. A log is closed exactly if it has no use. One that is not closed is the newest log of an existing `cas` keyspace.
 //! 3. While a restore fills a keyspace, its log is not `Open`, because imports are no changes.
 //! 4. Only the last stream of a log can be open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::ClusterMap;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
-use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
-use crate::types::limits::{
-    HISTORY_MAP_BYTES, HISTORY_SHARDS_MAX, HISTORY_WINDOW, HISTORY_WINDOW_MAX, HISTORY_WINDOW_MIN,
-    VOLUMES_MAX,
-};
+use crate::types::limits::HISTORY_WINDOW;
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
-use crate::types::policy::{Conflicts, check_long_name, volume_name};
-use crate::types::time::{WallMs, millis};
-use crate::types::units::{self, TIMES};
+use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -120,6 +113,27 @@ pub enum StreamView {
     NewAndOldImages,
 }
 
+/// What is `None` stays as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HistoryUpdate {
+    pub now: WallMs,
+    /// For a new log. A log that is open can't get another number.
+    pub shards: Option<u16>,
+    /// The operator's `--history` or `--no-history`.
+    pub wanted: Option<bool>,
+    pub recovery: Option<Option<Recovery>>,
+    pub stream: Option<StreamUpdate>,
+}
+
+/// The positions are one for each shard of the open log, from a drain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StreamUpdate {
+    /// Changes nothing if a stream with this view is open. `begins` is empty if the keyspace has no open log.
+    Begin { view: StreamView, begins: Vec<LogPosition> },
+    /// Changes nothing if no stream is open. `ends` may be empty if the log has no other use.
+    End { ends: Vec<LogPosition> },
+}
+
 impl Histories {
     /// For how long changes are kept at least.
     pub fn window(&self) -> Duration {
@@ -158,7 +172,7 @@ impl Histories {
     }
 
     /// An upper bound for the encoded logs. It has room for the ends of open streams, so that closing never meets the limit.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let of_log = |log: &Log| {
             let of_stream = |stream: &Stream| {
                 let sort = stream.key.sort.as_ref().map_or(0, |sort| sort.name.len());
@@ -212,7 +226,7 @@ impl Log {
     }
 
     /// Invariant 4, and the numbers of positions.
-    fn has_sound_streams(&self) -> bool {
+    pub(super) fn has_sound_streams(&self) -> bool {
         let fits = |positions: &[LogPosition]| positions.len() == usize::from(self.shards);
         let is_sound = |(index, stream): (usize, &Stream)| {
             let is_last = index + 1 == self.streams.len();
@@ -223,86 +237,5 @@ impl Log {
             ends_well && (stream.begins.is_empty() || fits(&stream.begins))
         };
         self.streams.iter().enumerate().all(is_sound)
-    }
-}
-
-fn check_window(window_ms: u64) -> Result<(), Invalid> {
-    let allowed = millis(HISTORY_WINDOW_MIN)..=millis(HISTORY_WINDOW_MAX);
-    if allowed.contains(&window_ms) {
-        return Ok(());
-    }
-    let [given, least, most] =
-        [window_ms, *allowed.start(), *allowed.end()].map(|ms| units::show(ms, &TIMES));
-    Err(Invalid::new("window", format!("is {given}, must be from {least} to {most}")))
-}
-
-fn check_shards(shards: u16, partitions: Partitions) -> Result<(), Invalid> {
-    let count = partitions.count();
-    let most = count.min(HISTORY_SHARDS_MAX.into());
-    if shards.is_power_of_two() && u32::from(shards) <= most {
-        return Ok(());
-    }
-    let problem = format!("is {shards}, must divide the {count} partitions: a power of two from 1 to {most}");
-    Err(Invalid::new("shards", problem))
-}
-
-impl ClusterMap {
-    /// Checks the invariants and the limits. The errors that users can cause say what to do.
-    pub(super) fn check_histories(&self) -> Result<(), Invalid> {
-        let histories = &self.modes.histories;
-        check_window(millis(histories.window()))?;
-        if histories.bytes() > HISTORY_MAP_BYTES || histories.volumes.len() > VOLUMES_MAX {
-            let problem = "keeps too many histories and streams. Those that have ended are kept for the window, which \
-                           `quoral history keep` can shorten";
-            return Err(Invalid::new("cluster", problem));
-        }
-        if !self.has_sound_volumes() {
-            return Err(Invalid::new("volumes", "don't fit the keyspaces or the logs"));
-        }
-        let mut with_newer_log = BTreeSet::new();
-        for (id, log) in histories.logs.iter().rev() {
-            check_long_name("name", &log.name)?;
-            check_shards(log.shards, self.partitions)?;
-            let is_newest = with_newer_log.insert(log.keyspace);
-            if id.0 > self.version.0 || !(is_newest || log.is_closed()) || !self.is_sound_log(log) {
-                return Err(Invalid::new("history", format!("of {:?} is impossible", log.name)));
-            }
-        }
-        Ok(())
-    }
-
-    /// Invariant 1. The keyspaces with the names of volumes are exactly those of the volumes.
-    fn has_sound_volumes(&self) -> bool {
-        let Histories { logs, volumes, newest_volume, .. } = &self.modes.histories;
-        let is_sound = |((number, volume), expected): ((&VolumeNumber, &Volume), u32)| {
-            let keyspace = self.keyspace_by_id(volume.keyspace);
-            number.0 == expected
-                && keyspace
-                    .is_some_and(|of| of.name == volume_name(*number) && of.conflicts == Conflicts::Cas)
-        };
-        *newest_volume <= VolumeNumber::LAST
-            && logs.is_empty() == volumes.is_empty()
-            && volumes.get(newest_volume).is_none_or(|newest| !newest.is_sealed)
-            && volumes.len() == self.keyspaces.iter().filter(|keyspace| keyspace.is_volume()).count()
-            && !volumes.contains_key(&VolumeNumber(0))
-            && volumes.iter().rev().zip((0..=newest_volume.0).rev()).all(is_sound)
-    }
-
-    /// Invariants 2 to 4 for one log.
-    fn is_sound_log(&self, log: &Log) -> bool {
-        let histories = &self.modes.histories;
-        let keyspace = self.keyspace_by_id(log.keyspace);
-        let is_served =
-            keyspace.is_some_and(|of| of.name == log.name && of.conflicts == Conflicts::Cas) && log.has_use();
-        let fits_state = match log.state {
-            LogState::Enabling => is_served,
-            LogState::Open { .. } => is_served && !self.modes.restoring.contains_key(&log.keyspace),
-            LogState::Closed { last_volume } => {
-                !log.has_use()
-                    && log.first_volume <= last_volume
-                    && histories.volumes.contains_key(&last_volume)
-            }
-        };
-        fits_state && log.first_volume <= histories.newest_volume && log.has_sound_streams()
     }
 }

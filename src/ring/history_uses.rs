@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::histories::{Histories, Log, LogState, Recovery, Stream, StreamEnd, StreamView};
+use super::histories::{Histories, HistoryUpdate, Log, LogState, Recovery, Stream, StreamEnd, StreamUpdate};
 use super::layout::{ClusterMap, KeyspaceError};
 use super::release::Feature;
 use crate::types::error::Invalid;
@@ -15,27 +15,6 @@ use crate::types::log_position::{LogPosition, VolumeNumber};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
-
-/// What is `None` stays as it is.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HistoryUpdate {
-    pub now: WallMs,
-    /// For a new log. A log that is open can't get another number.
-    pub shards: Option<u16>,
-    /// The operator's `--history` or `--no-history`.
-    pub wanted: Option<bool>,
-    pub recovery: Option<Option<Recovery>>,
-    pub stream: Option<StreamUpdate>,
-}
-
-/// The positions are one for each shard of the open log, from a drain.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StreamUpdate {
-    /// Changes nothing if a stream with this view is open. `begins` is empty if the keyspace has no open log.
-    Begin { view: StreamView, begins: Vec<LogPosition> },
-    /// Changes nothing if no stream is open. `ends` may be empty if the log has no other use.
-    End { ends: Vec<LogPosition> },
-}
 
 impl HistoryUpdate {
     fn begins_a_use(&self) -> bool {

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::histories::Histories;
-use super::history_uses::HistoryUpdate;
+use super::histories::{Histories, HistoryUpdate};
 use super::release::{Feature, ReleaseLevel};
 use super::restores::{Restores, forget_target};
 use super::sites::{self, SiteChange, Sites};

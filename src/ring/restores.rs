@@ -12,16 +12,11 @@
 //! 5. The ends are known exactly in the stage `Undoing`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::ClusterMap;
-use super::release::Feature;
-use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion};
-use crate::types::limits::RESTORES_MAX;
-use crate::types::log_position::{LogPosition, VolumeNumber};
+use crate::types::log_position::LogPosition;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
@@ -104,7 +99,7 @@ pub(super) fn forget_target(restores: &mut Restores, target: KeyspaceId) {
 
 impl Part {
     /// The places at which shards are still to be read.
-    fn unread(&self) -> impl Iterator<Item = &LogPosition> {
+    pub(super) fn unread(&self) -> impl Iterator<Item = &LogPosition> {
         let is_unread =
             |(shard, from): &(usize, &LogPosition)| self.until.get(*shard).is_none_or(|end| *from < end);
         self.from.iter().enumerate().filter(is_unread).map(|(_, from)| from)
@@ -112,7 +107,7 @@ impl Part {
 }
 
 impl Restore {
-    fn task(&self, partitions: u32) -> Task {
+    pub(super) fn task(&self, partitions: u32) -> Task {
         let first = |is_open: &dyn Fn(&Part) -> bool| {
             self.parts.iter().find(|(_, part)| is_open(part)).map(|(target, _)| *target)
         };
@@ -126,7 +121,7 @@ impl Restore {
     }
 
     /// `progress` must fit the present task. What a faster runner has noted stays.
-    fn note(&mut self, progress: &Progress) {
+    pub(super) fn note(&mut self, progress: &Progress) {
         match progress {
             Progress::Copied { target, partitions, items } => {
                 if let Some(part) =
@@ -157,86 +152,12 @@ impl Restore {
 }
 
 impl Progress {
-    fn task(&self) -> Task {
+    pub(super) fn task(&self) -> Task {
         match self {
             Progress::Copied { target, .. } => Task::Copy(*target),
             Progress::FoundEnds(_) => Task::FindEnds,
             Progress::Undone { target, .. } => Task::Undo(*target),
             Progress::AllCopied | Progress::AllUndone => Task::Note(self.clone()),
         }
-    }
-}
-
-impl ClusterMap {
-    /// What must be done next for a restore. `None` if it has ended, or never can.
-    pub fn restore_task(&self, id: MapVersion) -> Option<Task> {
-        let restore = self.modes.restores.get(&id)?;
-        self.restore_problem(restore).is_none().then(|| restore.task(self.partitions.count()))
-    }
-
-    /// Why a restore can never end.
-    pub fn restore_problem(&self, restore: &Restore) -> Option<String> {
-        let histories = &self.modes.histories;
-        restore.parts.values().find_map(|part| {
-            let source = &part.source;
-            let log = histories.logs.get(&part.log);
-            // Once the ends are known, the pages are all that is needed.
-            if restore.stage != Stage::Undoing && log.is_none_or(|log| log.is_closed()) {
-                return Some(format!("{source:?} was dropped, or its history was switched off"));
-            }
-            let is_dropped = |from: &LogPosition| log.is_none_or(|log| from.page < histories.start_of(log));
-            part.unread().any(is_dropped).then(|| format!("the changes of {source:?} are no longer kept"))
-        })
-    }
-
-    /// Whether a restore that can still end has to read this volume.
-    pub fn is_volume_in_restore(&self, volume: VolumeNumber) -> bool {
-        self.modes.restores.values().any(|restore| {
-            self.restore_problem(restore).is_none()
-                && restore.parts.values().flat_map(Part::unread).any(|from| from.page.volume <= volume)
-        })
-    }
-
-    /// The next map, which has this progress. `None` if the restore is further already, or can never end.
-    pub fn with_restore_progress(
-        &self,
-        id: MapVersion,
-        progress: &Progress,
-    ) -> Result<Option<ClusterMap>, Invalid> {
-        if self.restore_task(id) != Some(progress.task()) {
-            return Ok(None);
-        }
-        let mut next = self.next_for_upkeep()?;
-        let modes = Arc::make_mut(&mut next.modes);
-        modes.restores.entry(id).and_modify(|restore| restore.note(progress));
-        if *progress == Progress::AllUndone {
-            let targets = &self.modes.restores[&id].parts;
-            modes.restoring.retain(|keyspace, _| !targets.contains_key(keyspace));
-            modes.restores.remove(&id);
-        }
-        next.check_modes()?;
-        Ok((next.modes.restores != self.modes.restores).then_some(next))
-    }
-
-    /// Checks the invariants and the limit.
-    pub(super) fn check_restores(&self) -> Result<(), Invalid> {
-        Invalid::check_max("cluster", self.modes.restores.len(), RESTORES_MAX, "running restores")?;
-        for (id, restore) in &self.modes.restores {
-            self.level.require(Feature::History)?;
-            let name = closing_name(*id);
-            if restore.parts.keys().any(|target| self.modes.restoring.get(target) != Some(&name)) {
-                let problem = "can't be changed while `quoral history restore` fills the keyspace; dropping it ends that";
-                return Err(Invalid::new("restoring", problem));
-            }
-            let is_sound = |part: &Part| {
-                let ends = if restore.stage == Stage::Undoing { part.from.len() } else { 0 };
-                let log = self.modes.histories.logs.get(&part.log);
-                part.until.len() == ends && log.is_none_or(|log| part.from.len() == usize::from(log.shards))
-            };
-            if *id > self.version || restore.parts.is_empty() || !restore.parts.values().all(is_sound) {
-                return Err(Invalid::new("restores", "have an impossible version, target or position"));
-            }
-        }
-        Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::dynamodb::limits::SCHEMA_BYTES;
 use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::fields::NAME_BYTES_MIN;
 use crate::proto;
-use crate::ring::history_uses::HistoryUpdate;
+use crate::ring::histories::HistoryUpdate;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::modes::ModesUpdate;

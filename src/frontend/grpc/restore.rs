@@ -6,7 +6,8 @@ use tonic::{Code, Request, Response, Status};
 
 use super::call::split;
 use super::convert;
-use crate::api::restore::{RestoreError, RestoreHandler, RestoreOf, RestoreRequest, RestoreView};
+use crate::api::RestoreHandler;
+use crate::api::restore::{RestoreError, RestoreOf, RestoreRequest, RestoreView};
 use crate::proto::{self, RestoredKeyspace, restores_server::Restores};
 use crate::types::error::{Cause, Failure};
 use crate::types::time::WallMs;

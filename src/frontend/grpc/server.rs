@@ -20,8 +20,9 @@ use super::kv::KvService;
 use super::restore::RestoreService;
 use super::sites::SiteService;
 use super::users::UsersService;
-use crate::api::restore::RestoreHandler;
-use crate::api::{ClusterHandler, FeedHandler, HistoryHandler, IndexHandler, KvHandler, SiteHandler};
+use crate::api::{
+    ClusterHandler, FeedHandler, HistoryHandler, IndexHandler, KvHandler, RestoreHandler, SiteHandler,
+};
 use crate::proto::{
     self, cluster_server::ClusterServer, feed_server::FeedServer, histories_server::HistoriesServer,
     indexes_server::IndexesServer, kv_server::KvServer, restores_server::RestoresServer,

@@ -1,8 +1,9 @@
 //! Begins and lists the restores from histories.
 
 use super::clients::NodeService;
+use crate::api::RestoreHandler;
 use crate::api::guard::{AsAdmin, AsMonitor};
-use crate::api::restore::{RestoreError, RestoreHandler, RestoreRequest, RestoreView};
+use crate::api::restore::{RestoreError, RestoreRequest, RestoreView};
 use crate::net::transport::BoxFuture;
 use crate::types::error::{Failure, quoted};
 use crate::types::limits::RESTORE_KEYSPACES;

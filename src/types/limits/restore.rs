@@ -8,8 +8,6 @@ pub const RESTORES_MAX: usize = 16;
 pub const RESTORE_KEYSPACES: usize = 100;
 /// How many pages a restore reads at once. Each has about 1 MiB.
 pub const RESTORE_PAGES_AT_ONCE: usize = 8;
-/// How many records a restore has on their way to the replicas. That leaves most of [`LINK_OPS`](super::LINK_OPS) to clients.
-pub const RESTORE_RECORDS_AT_ONCE: usize = super::LINK_OPS / 8;
 /// How often a restore notes its progress. Each time makes a new cluster map.
 pub const RESTORE_NOTES_EVERY: Duration = Duration::from_secs(5);
 /// For how long beyond the window a restore keeps the volumes that it needs. One that is stuck must not fill the disks.

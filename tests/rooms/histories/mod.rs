@@ -4,8 +4,7 @@ mod cursors;
 mod uses;
 mod volumes;
 
-use quoral::ring::histories::Log;
-use quoral::ring::history_uses::HistoryUpdate;
+use quoral::ring::histories::{HistoryUpdate, Log};
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate, Next};
 use quoral::ring::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use quoral::dynamodb::table::Table;
-use quoral::ring::histories::{Histories, LogState, Recovery, StreamEnd, StreamView};
-use quoral::ring::history_uses::{HistoryUpdate, StreamUpdate};
+use quoral::ring::histories::{
+    Histories, HistoryUpdate, LogState, Recovery, StreamEnd, StreamUpdate, StreamView,
+};
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate, Next};
 use quoral::ring::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;

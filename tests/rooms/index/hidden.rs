@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quoral::replica::index::{self, BuildStep, ListEntries, Unlisted};
 use quoral::replica::stored;
 use quoral::replica::unfiled::{self, UnfiledEntries};
-use quoral::ring::history_uses::HistoryUpdate;
+use quoral::ring::histories::HistoryUpdate;
 use quoral::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;
