@@ -27,6 +27,7 @@
 //! - [`transfer`] reads a page of a tree for a node that copies all of it.
 //! - [`index`] keeps the entries of indexes in step with the records. [`live_entries`] lists them without the expired ones.
 //! - [`unfiled`] is the hidden index of the records whose changes are not in their history yet.
+//! - [`unfiled_entries`] keeps its live entries in memory.
 //! - [`sweep`] finds the records of dropped keyspaces.
 //! - [`refill`] says what a node that lost its disk must not do until it has its records back.
 //!
@@ -84,3 +85,4 @@ pub mod stored;
 pub mod sweep;
 pub mod transfer;
 pub mod unfiled;
+pub mod unfiled_entries;

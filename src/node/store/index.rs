@@ -10,7 +10,7 @@ use super::Committer;
 use super::job::Job;
 use super::writer::{Writer, load_cause};
 use crate::replica::index::{self, BuildStep, Changes, Progress};
-use crate::replica::unfiled::UnfiledEntries;
+use crate::replica::unfiled_entries::UnfiledEntries;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::Modes;
 use crate::storage::{Batch, Write, schema};

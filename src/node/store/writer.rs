@@ -45,7 +45,7 @@ use crate::replica::request_memory::{self, RequestMemory};
 use crate::replica::stamp_cache::StampCache;
 use crate::replica::stamp_ceilings::StampCeilings;
 use crate::replica::stored::LoadError;
-use crate::replica::unfiled::UnfiledEntries;
+use crate::replica::unfiled_entries::UnfiledEntries;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, Write};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quoral::replica::index::{self, BuildStep, ListEntries, Unlisted};
 use quoral::replica::stored;
-use quoral::replica::unfiled::{self, UnfiledEntries};
+use quoral::replica::unfiled;
+use quoral::replica::unfiled_entries::UnfiledEntries;
 use quoral::ring::histories::HistoryUpdate;
 use quoral::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
