@@ -6,10 +6,9 @@ use futures_util::StreamExt as _;
 
 use super::catalog::{Catalog, Selection};
 use super::chain::chains;
-use super::changes::SavedChanges;
 use super::error::BackupError;
 use super::hold::{BACKUP_WITHIN, Hold, Needs};
-use super::manifest::{Job, JobName, Saved};
+use super::manifest::{Job, JobName, Saved, SavedChanges};
 use super::names::{ChainKind, ChainName, ManifestName, hash, label};
 use super::observer::Observer;
 use super::store::Store;

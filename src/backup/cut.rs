@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::catalog::Selection;
 use super::chain::{Chain, Checked};
-use super::changes::Moment;
 use super::error::BackupError;
 use super::last_events::{KeyHash, LastEvents, key_hash};
+use super::manifest::Moment;
 use super::observer::Observer;
 use super::segment::Event;
 use super::store::Store;

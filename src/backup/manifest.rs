@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::changes::SavedChanges;
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
 use crate::dynamodb::table::Table;
+use crate::history::cut::stamp_at;
+use crate::types::ids::LogId;
 use crate::types::index::Index;
 use crate::types::limits::{ACCESS_BYTES, N_MAX, NAME_BYTES};
 use crate::types::policy::{Conflicts, check_long_name, check_name};
 use crate::types::time::WallMs;
+use crate::version::hlc::Stamp;
 
 /// The version of manifests and segments. A new kind of record needs a new version too.
 pub const FORMAT: u32 = 1;
@@ -108,6 +110,49 @@ pub struct Settings {
     /// The schema of a DynamoDB table. It has the table's indexes, so `indexes` is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<Table>,
+}
+
+/// The changes of one keyspace in one backup.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SavedChanges {
+    pub log: LogId,
+    /// It has each change between these two. They are equal if the backup could save none, and the next one then begins there.
+    pub after: Moment,
+    pub until: Moment,
+    pub chain: ChainName,
+    pub tip: Tip,
+}
+
+/// A time, and the greatest stamp that belongs to it. The stamp is ahead of the time if a clock once was.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Moment {
+    pub ms: WallMs,
+    pub stamp: Stamp,
+}
+
+impl Moment {
+    /// The end of this millisecond.
+    pub fn at(ms: WallMs) -> Moment {
+        Moment { ms, stamp: stamp_at(ms, Stamp(0)) }
+    }
+
+    /// Raises the stamp, so that a change which was made by this time belongs to it.
+    pub fn include(&mut self, changed_at: WallMs, stamp: Stamp) {
+        if changed_at <= self.ms {
+            self.stamp = self.stamp.max(stamp);
+        }
+    }
+}
+
+impl SavedChanges {
+    /// The first and the last time that it can restore.
+    pub fn range(&self) -> Option<(WallMs, WallMs)> {
+        (self.after.ms < self.until.ms).then_some((self.after.ms, self.until.ms))
+    }
+
+    pub fn covers(&self, at: WallMs) -> bool {
+        self.range().is_some_and(|(first, last)| (first..=last).contains(&at))
+    }
 }
 
 /// The end of a chain at some moment, with all that is needed to extend it.

@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 
 use super::store_args::StoreArgs;
 use crate::backup::catalog::{Catalog, backup_of};
-use crate::backup::changes::SavedChanges;
-use crate::backup::manifest::{Manifest, Saved};
+use crate::backup::manifest::{Manifest, Saved, SavedChanges};
 use crate::backup::names::ManifestName;
 use crate::backup::store::Store;
 use crate::cli::columns::{show_size, table};
