@@ -75,17 +75,21 @@ impl Answer<'_> {
 impl History {
     /// A map that is no older than the log. It lacks the log only if that is no longer kept.
     pub async fn map_for(&self, log: LogId) -> Result<Arc<ClusterMap>, Failure> {
-        let is_new_enough = |map: &ClusterMap| map.version.0 >= log.0;
+        let unknown = || Invalid::new("log", format!("is {log}, but the cluster has never had this history"));
+        Ok(self.decided_map_where(|map| map.version.0 >= log.0).await?.ok_or_else(unknown)?)
+    }
+
+    /// `None` only if a majority has no map that is new enough. A consumer gives up after a refusal, so none may follow from slow
+    /// peers, or from a disk that can't store their map.
+    async fn decided_map_where(
+        &self,
+        is_new_enough: impl Fn(&ClusterMap) -> bool + Copy + Send + Sync,
+    ) -> Result<Option<Arc<ClusterMap>>, Failure> {
         if let Ok(map) = self.map_where(is_new_enough).await {
-            return Ok(map);
+            return Ok(Some(map));
         }
-        // A consumer gives up after a refusal. So it must not follow from slow peers, or from a disk that can't store their map.
         let decided = Box::pin(self.consensus.maps.of_majority(&self.consensus.links)).await;
-        let map = decided.map_err(|_| outdated_map())?;
-        if is_new_enough(&map) {
-            return Ok(map);
-        }
-        Err(Invalid::new("log", format!("is {log}, but the cluster has never had this history")).into())
+        Ok(Some(decided.map_err(|_| outdated_map())?).filter(|map| is_new_enough(map)))
     }
 
     /// Returns the next changes. After a quarter of its time it reads no further page.
@@ -132,10 +136,8 @@ impl History {
         if page < start {
             return Err(no_longer_kept());
         }
-        match self.map_where(|map| map.modes.histories.newest_volume >= page.volume).await {
-            Err(_) if self.consensus.maps.reaches_majority(&self.consensus.links) => Err(beyond_the_end()),
-            found => found.map(drop),
-        }
+        let map = self.decided_map_where(|map| map.modes.histories.newest_volume >= page.volume).await?;
+        map.map(drop).ok_or_else(beyond_the_end)
     }
 
     /// Invariant 2, for a position whose page was just found absent.
