@@ -79,8 +79,6 @@ pub enum LogState {
 /// DynamoDB's point-in-time recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// When it was switched on. An update of `days` does not change it.
-    pub since: WallMs,
     /// The `RecoveryPeriodInDays`, if it was given.
     pub days: Option<u8>,
 }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::histories::{Histories, HistoryUpdate, Log, LogState, Recovery, Stream, StreamEnd, StreamUpdate};
+use super::histories::{Histories, HistoryUpdate, Log, LogState, Stream, StreamEnd, StreamUpdate};
 use super::layout::{ClusterMap, KeyspaceError};
 use super::release::Feature;
 use crate::types::error::Invalid;
@@ -115,10 +115,7 @@ impl ClusterMap {
             return Err(Invalid::new("shards", problem).into());
         }
         log.is_wanted = update.wanted.unwrap_or(log.is_wanted);
-        if let Some(recovery) = update.recovery {
-            let since = log.recovery.map(|known| known.since);
-            log.recovery = recovery.map(|new| Recovery { since: since.unwrap_or(new.since), ..new });
-        }
+        log.recovery = update.recovery.unwrap_or(log.recovery);
         if let Some(stream) = &update.stream {
             self.update_stream(id, &mut log, stream, update.now)?;
         }

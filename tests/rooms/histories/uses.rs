@@ -19,7 +19,6 @@ use quoral::types::ids::{KeyspaceId, LogId};
 use quoral::types::limits::KEYSPACES_MAX;
 use quoral::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use quoral::types::policy::{Conflicts, Keyspace};
-use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
 
 use super::{NOW, at_now, attempt, changed, cluster, create, keyspace, log, refusal, update, wanted};
@@ -35,8 +34,8 @@ fn end(ends: Vec<LogPosition>) -> HistoryUpdate {
     HistoryUpdate { stream: Some(StreamUpdate::End { ends }), ..at_now() }
 }
 
-fn recovery(since: WallMs, days: Option<u8>) -> HistoryUpdate {
-    HistoryUpdate { recovery: Some(Some(Recovery { since, days })), ..at_now() }
+fn recovery(days: Option<u8>) -> HistoryUpdate {
+    HistoryUpdate { recovery: Some(Some(Recovery { days })), ..at_now() }
 }
 
 /// One for each of the four shards.
@@ -109,15 +108,15 @@ fn bad_input_is_refused_with_its_reason() {
 #[test]
 fn a_stream_comes_and_goes_while_recovery_keeps_the_log_and_the_last_use_closes_it() {
     let _guard = keep_out();
-    let map = changed(&cluster(3), create_table("t", recovery(NOW, None)));
+    let map = changed(&cluster(3), create_table("t", recovery(None)));
     assert!(refusal(&map, update("t", begin(StreamView::NewImage, Vec::new()))).contains("in the meantime"));
     let map = changed(&map, update("t", begin(StreamView::NewImage, positions(2))));
     assert!(refusal(&map, update("t", begin(StreamView::OldImage, positions(3)))).contains("another view"));
     assert!(refusal(&map, update("t", end(Vec::new()))).contains("in the meantime"), "the log goes on");
     let map = changed(&map, update("t", end(positions(5))));
     let map = changed(&map, update("t", begin(StreamView::KeysOnly, positions(7))));
-    let map = changed(&map, update("t", recovery(WallMs(0), Some(1))));
-    assert_eq!(log(&map, "t").recovery, Some(Recovery { since: NOW, days: Some(1) }));
+    let map = changed(&map, update("t", recovery(Some(1))));
+    assert_eq!(log(&map, "t").recovery, Some(Recovery { days: Some(1) }));
     assert_eq!(changed(&map, update("t", wanted(false))), map, "an operator has not asked for it");
 
     let map = changed(&map, update("t", HistoryUpdate { recovery: Some(None), ..at_now() }));

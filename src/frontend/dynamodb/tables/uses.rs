@@ -83,7 +83,7 @@ impl UseChange {
             UseChange::Stream(None) => {
                 update.stream = Some(StreamUpdate::End { ends: drain(call, table).await? })
             }
-            UseChange::RecoveryOn { days } => update.recovery = Some(Some(Recovery { since: now, days })),
+            UseChange::RecoveryOn { days } => update.recovery = Some(Some(Recovery { days })),
             UseChange::RecoveryOff => update.recovery = Some(None),
         }
         Ok(Some(update))
