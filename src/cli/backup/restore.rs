@@ -147,23 +147,29 @@ impl RestoreHold {
     }
 }
 
-fn stopped(destination: &Destination, error: CliError) -> CliError {
+/// `exact` is the time to which any keyspace of the restore is restored from saved changes.
+fn stopped(destination: &Destination, exact: Option<WallMs>, error: CliError) -> CliError {
     let name = &destination.name;
-    let how = if destination.exact.is_some() { " without --at" } else { "" };
+    let how = if exact.is_some() { " without --at" } else { "" };
     let message =
         format!("the restore of {name:?} is not complete: {error}. The same command{how} resumes from here");
     CliError { message, ..error }
 }
 
 /// Like `stopped`, but only while the keyspace is still closed for this restore, or if that can't be told.
-async fn unfinished(cluster: &Cluster, destination: &Destination, error: CliError) -> CliError {
+async fn unfinished(
+    cluster: &Cluster,
+    destination: &Destination,
+    exact: Option<WallMs>,
+    error: CliError,
+) -> CliError {
     let Destination { name, restoring, state, .. } = destination;
     let is_ours = |info: &KeyspaceInfo| info.name == *name && info.restoring == *restoring;
     if *state == State::Finished
         || matches!(error.exit, Exit::Unavailable | Exit::Unknown)
         || cluster.keyspaces().await.ok().is_none_or(|all| all.iter().any(is_ours))
     {
-        return stopped(destination, error);
+        return stopped(destination, exact, error);
     }
     let message = format!(
         "{name:?} is no longer closed for this restore: another command has finished the restore, or has opened, dropped or \
@@ -227,7 +233,7 @@ impl Restore<'_> {
         }
         for (destination, source) in &work {
             destination.close(cluster, source).await.map_err(|error| match error.exit {
-                Exit::Unavailable | Exit::Unknown => stopped(destination, error),
+                Exit::Unavailable | Exit::Unknown => stopped(destination, exact, error),
                 _ => error,
             })?;
         }
@@ -251,7 +257,7 @@ impl Restore<'_> {
         for (destination, source) in work {
             match self.finish(&destination, &source).await {
                 Ok(sums) => keyspaces.push((destination, sums)),
-                Err(error) => return Err(unfinished(cluster, &destination, error).await),
+                Err(error) => return Err(unfinished(cluster, &destination, exact, error).await),
             }
         }
 
