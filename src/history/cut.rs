@@ -13,6 +13,7 @@
 //! Caveat: a transaction that was undecided during step 3 may still commit with a stamp up to the cut. The restore has none of it.
 //! So nothing may count that was scanned after step 3 began, or that is behind the places which it has found.
 
+use crate::types::limits::CLOCK_SKEW_MAX;
 use crate::types::time::WallMs;
 use crate::version::cas::outbox::{Change, Image};
 use crate::version::hlc::Stamp;
@@ -22,6 +23,14 @@ use crate::version::hlc::Stamp;
 pub fn stamp_at(at: WallMs, reached: Stamp) -> Stamp {
     let next_millisecond = Stamp::at(WallMs(at.0.saturating_add(1)));
     Stamp(next_millisecond.0 - 1).max(reached)
+}
+
+/// Whether a shard can't tell what it had at some time. `next` is the greatest wall time of its first page that goes beyond that time.
+/// If this is still to come, a clock was wrong. That change and all behind it may then have been made before the time, or after it.
+///
+/// Caveat: the fault no longer shows once `now` has caught up with the wrong time.
+pub fn is_in_doubt(next: WallMs, now: WallMs) -> bool {
+    u128::from(next.0.saturating_sub(now.0)) > CLOCK_SKEW_MAX.as_millis()
 }
 
 /// Whether the key may have had this image at the cut. That of a key without a record never needs to be stored.

@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use super::History;
 use crate::api::history::Start;
 use crate::api::restore::{RestoreError, RestoreRequest, RestoreView};
-use crate::history::cut::stamp_at;
+use crate::history::cut::{is_in_doubt, stamp_at};
 use crate::history::search::Goal;
 use crate::node::consensus::Consensus;
 use crate::ring::layout::ClusterMap;
 use crate::ring::new_restore::Outset;
-use crate::types::error::Failure;
+use crate::types::error::Invalid;
 use crate::types::ids::LogId;
 use crate::types::log_position::Shard;
 use crate::types::time::{Mono, WallMs};
@@ -82,12 +82,24 @@ impl History {
         shard: Shard,
         at: Option<WallMs>,
         deadline: Mono,
-    ) -> Result<Stamp, Failure> {
+    ) -> Result<Stamp, RestoreError> {
         let goal = at.map_or(Goal::End, |at| Goal::WallFrom(WallMs(at.0.saturating_add(1))));
         let place = self.find_page(log, shard, goal, deadline).await?;
         let before = place.before.map(|(_, page)| page.greatest_stamp).unwrap_or_default();
         let Some(at) = at else { return Ok(before) };
         let page = self.read_page(log, shard, place.page, deadline).await?;
+        let now = self.coordinator.clock.wall_range().latest;
+        if let Some(ahead) =
+            page.as_ref().map(|page| page.greatest_wall).filter(|next| is_in_doubt(*next, now))
+        {
+            let problem = format!(
+                "is {}, but a clock was wrong: the history has a change dated {}, and can't tell what came before your time. \
+                 Restore to an earlier time, without a time, or from a backup. To mend this for later times, switch the history off and on",
+                at.utc(),
+                ahead.utc()
+            );
+            return Err(Invalid::new("at", problem).into());
+        }
         let changes = page.into_iter().flat_map(|page| page.changes).map(|(_, change)| change);
         Ok(changes.filter(|change| change.wall <= at).map(|change| change.new.stamp).fold(before, Stamp::max))
     }

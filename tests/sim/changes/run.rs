@@ -319,7 +319,12 @@ impl Play<'_> {
         }
         let node = stage.members()[0];
         let begin = async move { begin_restore(channel(node), "_then", Some(at_ms)).await };
-        stage.operator.run(&mut stage.cluster, begin).map_err(|status| format!("no restore: {status}"))?;
+        let far_ms = EPOCH_MS + stage.cluster.now_ms() + 30_000;
+        let is_misdated = logs.iter().flat_map(|log| &log.changes).any(|change| change.time_ms > far_ms);
+        match stage.operator.run(&mut stage.cluster, begin) {
+            Err(status) if is_misdated && status.message().contains("a clock was wrong") => return Ok(()),
+            begun => begun.map_err(|status| format!("no restore: {status}"))?,
+        }
         totals.add("restores.of_the_past", 1);
         check_restore(stage, "_then", 0, &self.transfers)
     }
