@@ -211,9 +211,8 @@ impl Run<'_> {
         loop {
             let ends = self.drain_all().await?;
             for (target, part) in &self.restore.parts {
-                for index in 0..part.from.len() {
+                for (index, until) in ends[target].iter().copied().enumerate() {
                     let mut from = passes.ends()[target][index];
-                    let until = ends[target][index];
                     while from < until {
                         let page = self.read(part.log, index, from, until).await?;
                         for (_, _, change) in &page.changes {
