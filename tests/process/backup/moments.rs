@@ -78,7 +78,7 @@ fn a_dropped_keyspace_gets_its_state_of_a_time_between_two_backups() {
 }
 
 #[test]
-#[ignore = "CI runs it: ./check tests"]
+#[ignore = "long: ./check full runs it"]
 fn each_time_between_backups_has_whole_transfers() {
     let mut place = Place::folder();
     let mut cluster = start(&mut place, 3);
