@@ -5,7 +5,8 @@
 //!
 //! A decoded request must not take much more memory than a node counts for it:
 //! 1. The items of a batch are counted before they are decoded. An item can have 2 bytes as encoded, and takes hundreds in memory.
-//!    So are the rights of a user, the records of an import, the endpoints of a site, and the keys that a backup reads again.
+//!    So are the rights of a user, the records of an import, the endpoints of a site, the keyspaces of a restore,
+//!    and the keys that a backup reads again.
 //!    The only other repeated field has the ids of a backup's keyspaces, which take at most four times their encoded size.
 //! 2. Keys and values point into the buffer in which they have arrived, and keep all of it in memory. So a message that consists
 //!    mostly of unknown or overwritten fields is copied without them.
@@ -22,8 +23,8 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
 use crate::{
-    AddUserRequest, BatchRequest, CatchUpRequest, ChangeSitesRequest, ImportFromSiteRequest, ImportRequest,
-    RightsRequest, SessionRequest, TransactGetRequest, TransactRequest,
+    AddUserRequest, BatchRequest, BeginRestoreRequest, CatchUpRequest, ChangeSitesRequest,
+    ImportFromSiteRequest, ImportRequest, RightsRequest, SessionRequest, TransactGetRequest, TransactRequest,
 };
 
 /// The most items in a batch. The server asserts that this is its own limit.
@@ -120,7 +121,7 @@ impl LongList {
 
 fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status> {
     let malformed = |error: DecodeError| Status::internal(error.to_string());
-    let lists: [(TypeId, &str, &[u32]); 9] = [
+    let lists: [(TypeId, &str, &[u32]); 10] = [
         (TypeId::of::<BatchRequest>(), "items", &[2]),
         (TypeId::of::<TransactRequest>(), "actions", &[2]),
         (TypeId::of::<TransactGetRequest>(), "keys", &[2]),
@@ -130,6 +131,7 @@ fn decode<U: Message + Default + 'static>(mut bytes: Bytes) -> Result<U, Status>
         (TypeId::of::<ImportFromSiteRequest>(), "records", &[3]),
         (TypeId::of::<ChangeSitesRequest>(), "endpoints", &[3, 3]),
         (TypeId::of::<CatchUpRequest>(), "read", &[3]),
+        (TypeId::of::<BeginRestoreRequest>(), "keyspaces", &[2]),
     ];
     if let Some((_, field, path)) = lists.iter().find(|(request, ..)| *request == TypeId::of::<U>()) {
         let items = count_items(&bytes, path).map_err(malformed)?;
@@ -210,6 +212,14 @@ mod tests {
     }
 
     #[test]
+    fn the_keyspaces_of_a_restore_are_counted_before_they_are_decoded() {
+        let keyspaces = vec![Default::default(); BATCH_ITEMS + 1];
+        let request = BeginRestoreRequest { keyspaces, ..Default::default() }.encode_to_vec();
+        let refusal = decode::<BeginRestoreRequest>(request.into()).expect_err("one too many");
+        assert_eq!(refusal.message(), "keyspaces: is 1001 items, over the limit of 1000 items");
+    }
+
+    #[test]
     fn a_small_request_does_not_keep_a_large_buffer_in_memory() {
         let get = |key: Vec<u8>| GetRequest { key: key.into(), ..Default::default() };
         // Of a field that comes twice, the second one counts.
@@ -250,6 +260,7 @@ mod tests {
         let counted = [
             (".quoral.v1.AddUserRequest", 2),
             (".quoral.v1.BatchRequest", 2),
+            (".quoral.v1.BeginRestoreRequest", 2),
             (".quoral.v1.CatchUpRequest", 1),
             (".quoral.v1.CatchUpRequest", 3),
             (".quoral.v1.ImportFromSiteRequest", 3),
