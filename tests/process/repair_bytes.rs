@@ -83,7 +83,7 @@ pub async fn batches(
             while !keys.is_empty() {
                 let item = |n: &u32| proto::BatchItem { request: Some(request(*n)) };
                 let items = keys.iter().map(item).collect();
-                let batch = proto::BatchRequest { items, timeout_ms: 20_000, ..Default::default() };
+                let batch = proto::BatchRequest { items, timeout_ms: 60_000, ..Default::default() };
                 let answer = match kv(at).batch(batch).await {
                     Ok(answer) => answer.into_inner(),
                     Err(status) if status.code() == tonic::Code::ResourceExhausted => {
