@@ -269,7 +269,7 @@ test('results and errors survive JSON.stringify, and keep their types', async (t
 test('a keyspace is made with a feed, and one without it is named', async (t) => {
   const { client } = await fakeNode(t, {
     ListKeyspaces: (_, answer) => answer(null, { keyspaces: [{ name: 'old', conflicts: 'lww' }] }),
-    CreateKeyspace: ({ request }, answer) => answer(null, { keyspace: request }),
+    CreateKeyspace: ({ request: { name, conflicts, feed } }, answer) => answer(null, { keyspace: { name, conflicts, feed } }),
   });
   await client.ensureKeyspace('new', 'lww', { feed: true });
   await client.ensureKeyspace('old', 'lww');
