@@ -213,7 +213,7 @@ impl Selection {
     /// Says why a restore may get a part of a transaction.
     pub fn split(&self) -> Option<String> {
         let saved = self.keyspaces.values().map(|(_, saved)| saved);
-        // The changes make a keyspace whole, whatever its records are.
+        // A keyspace that is restored from saved changes has whole transactions, even if the records of its backup have not.
         let is_doubted =
             |saved: &&Saved| saved.is_whole() != Some(true) && !self.exact.contains_key(&saved.name);
         let doubted: Vec<String> = saved.filter(is_doubted).map(|saved| saved.name.clone()).collect();

@@ -25,8 +25,9 @@ pub fn stamp_at(at: WallMs, reached: Stamp) -> Stamp {
     Stamp(next_millisecond.0 - 1).max(reached)
 }
 
-/// Whether a shard can't tell what it had at some time. `next` is the greatest wall time of its first page that goes beyond that time.
-/// If this is still to come, a clock was wrong. That change and all behind it may then have been made before the time, or after it.
+/// Whether a wrong clock makes a restore to some time unsafe. Take a shard's first page with a change after that time: `next` is
+/// the latest wall time in it. If `next` lies in the future, a clock was ahead. Then nobody can tell whether that change and all
+/// later ones were made before the wanted time or after it.
 ///
 /// Caveat: the fault no longer shows once `now` has caught up with the wrong time.
 pub fn is_in_doubt(next: WallMs, now: WallMs) -> bool {

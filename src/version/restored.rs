@@ -74,7 +74,7 @@ fn ballot_of(stamp: Stamp) -> CasBallot {
     CasBallot { epoch: MapVersion(0), number: BallotNumber(0), process: Nonce(stamp.0), sequel: 0 }
 }
 
-/// The record that gives a key this image. It is the same that [`restored`] makes of a version with that image.
+/// The record that a restore imports for an image from a history. It equals what [`restored`] returns for the same value in a backup.
 pub fn of_image(image: &Image) -> Record {
     let Image { stamp, payload, kind, expires_at } = image.clone();
     let register = Register { stamp, payload, kind, expires_at, ..Register::ABSENT };

@@ -127,7 +127,7 @@ pub fn info(histories: &Histories, id: LogId, log: &Log) -> proto::HistoryInfo {
     }
 }
 
-/// The page and `status` judge the same message as `history list`.
+/// The state of all histories. The page, `quoral status` and `quoral history list` all show this one message, so they agree.
 pub fn histories_status(map: &ClusterMap, view: HistoriesView) -> proto::HistoriesStatus {
     let one = |LogView { id, log, lag, waits_for, .. }| proto::HistoryInfo {
         lag_ms: millis(lag),

@@ -4,7 +4,7 @@
 //! - [`reports`] brings keys to the filer of their shard, by [`orders`] if that is on this node.
 //! - [`filers`] runs the filers, which read and trim [`outboxes`].
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
-//! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] has all filed that is committed.
+//! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
 //! - [`restore_start`] begins a restore, and [`restores`] carries it out.
 

@@ -100,7 +100,7 @@ impl GetShardIterator {
             check_past(&call, time)?;
         }
         if known.stream.ended.is_none() {
-            // Programs read right after a write. If the drain fails, those changes come a little later.
+            // Many programs expect the record of a write at once, so earlier writes are filed first. If that fails, they appear later.
             let _ = call.node.drain_history(&call.caller, known.id, Some(shard), DRAIN_WITHIN).await;
         }
         let position = match self.place {
