@@ -420,7 +420,9 @@ fn all_code() -> String {
 fn docs_name_what_exists() {
     let mut docs: Vec<String> = ROOT_DOCS.iter().map(ToString::to_string).collect();
     docs.extend(files("docs", ".md"));
-    docs.extend(["bench", "crates", "fuzz", "jepsen", "tests"].map(|folder| format!("{folder}/README.md")));
+    docs.extend(
+        ["bench", "crates", "fuzz", "jepsen", "proto", "tests"].map(|folder| format!("{folder}/README.md")),
+    );
     // The folder `node_modules` has packages that npm has downloaded. Their files are not part of this project.
     docs.extend(files("clients", "README.md").into_iter().filter(|f| !f.contains("/node_modules/")));
     assert!(docs.contains(&"docs/trouble.md".to_string()), "the documents were found");

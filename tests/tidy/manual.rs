@@ -88,7 +88,7 @@ fn each_page_stays_short() {
 fn links_lead_to_headings() {
     let mut docs = files("docs", ".md");
     docs.extend(ROOT_DOCS.map(str::to_owned));
-    docs.extend(["bench", "fuzz", "jepsen", "tests"].map(|folder| format!("{folder}/README.md")));
+    docs.extend(["bench", "fuzz", "jepsen", "proto", "tests"].map(|folder| format!("{folder}/README.md")));
     assert_tidy(docs.iter().flat_map(|f| check_links(f, &text_of(f), read)).collect());
 }
 

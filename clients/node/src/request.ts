@@ -15,7 +15,7 @@ import type { Nodes } from './nodes';
 import { anotherNodeMayHelp, detail, failureOf, isFaultOfNode, retryDelayMs, serviceError } from './protocol';
 import { onAbort, type Limit } from './time';
 
-/** docs/protocol.md asks for 75 ms. The rest is a margin, because gRPC sends a message a little after the call. */
+/** proto/README.md asks for 75 ms. The rest is a margin, because gRPC sends a message a little after the call. */
 const ALONE_MS = 77;
 const PAUSE_MS = { first: 50, longest: 500 };
 

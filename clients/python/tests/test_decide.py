@@ -415,7 +415,7 @@ class HedgeTest(unittest.TestCase):
 
 
 class FirstSentTest(unittest.TestCase):
-    """The rules of docs/protocol.md, under "Request ids"."""
+    """The rules of proto/README.md, under "Request ids"."""
 
     def learn(self, script: Scripted) -> None:
         """Lets the client hear the clock of each node. All clocks show 7 s now."""

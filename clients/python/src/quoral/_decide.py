@@ -60,7 +60,7 @@ LONG_SILENCE = 0.3
 #: Another node is only asked if more than this many seconds are left for its answer.
 HEDGE_TIME_MIN = 0.02
 #: For this many seconds after a write began, the client keeps its promise that the first attempt is the only one.
-#: docs/protocol.md sets this value, under "Request ids".
+#: proto/README.md sets this value, under "Request ids".
 ALONE = 0.075
 #: The clock of a node is used for this many seconds after it was heard. Then the two clocks may differ too much.
 CLOCK_LIFETIME = 10.0
