@@ -6,6 +6,12 @@
 //! Invariants:
 //! 1. A stored form always names the item that is stored under it. If it can also be read as another number, a remark says so.
 //! 2. What [`NumberKeys::sort_number`] writes names the same item when it is typed.
+//!
+//! The texts with two meanings are some whole numbers of six or more digits that begin with 148 to 151.
+//!
+//! `scan`, `watch` and `transact` show the number on a terminal, while `top` and `inspect --data-dir` know only the stored form. The
+//! command line learns the types of a table's keys from `ListKeyspaces`. So behind a proxy that forbids this call, only the stored
+//! form works.
 
 use bytes::Bytes;
 

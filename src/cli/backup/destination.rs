@@ -2,6 +2,10 @@
 //!
 //! A restore first closes all its keyspaces, and then fills and opens them in the same order. So the cluster map alone shows how
 //! far a stopped restore has come: an open keyspace before a closed one is finished.
+//!
+//! The keyspace `default` can't be dropped, so it is filled in place. Without `--replace-default` it must have no values, and no
+//! tombstone of a key that is in the backup. It keeps its rights, and its audit setting if that logs more than the backup's. If it
+//! loses its feed or an index, the command says so.
 
 use std::collections::BTreeSet;
 

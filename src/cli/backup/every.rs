@@ -1,4 +1,8 @@
 //! `--every`: begins a backup at fixed times, and waits out the errors that may pass (`src/cli/outage.rs`).
+//!
+//! A login that is refused for 10 seconds ends the command. A failure to delete for `--keep` is only reported.
+//!
+//! While a restore has closed all keyspaces that are to be saved, it waits. Without `--every`, the command exits with 1 in that case.
 
 use std::time::Duration;
 

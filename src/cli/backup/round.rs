@@ -2,6 +2,10 @@
 //!
 //! A keyspace that can't be saved does not keep the others from their backup. The manifest is then not `complete`, so a restore takes
 //! that keyspace from an earlier one, and the command fails.
+//!
+//! With `--keep`, a file that can't be written makes the round delete old backups first, and then try again. Some S3 servers answer a
+//! full disk with a general server error. The request is then repeated for a minute before anything is deleted, and the command exits
+//! with 5 if deleting makes no room.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

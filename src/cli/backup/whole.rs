@@ -1,6 +1,13 @@
 //! Makes a backup whole (`src/quorum/whole/mod.rs`): collects the keys that transactions change while it is made, and saves them again.
 //!
 //! Invariant: each key that the nodes have named is in `due` or `noted`, until a later call has read it.
+//!
+//! A pause lasts up to a second, and the backup gives up after ten of them. It is also not whole if a majority of a ledger partition
+//! has restarted or was down, if nodes have joined or left, if the cluster has run its very first transaction, or if the backup has
+//! resumed the scan of a `cas` keyspace without a feed. In those cases `create` tries again, up to twice.
+//!
+//! Even with `--no-pause`, a backup aborts a transaction that has held a key for three seconds, as a write would. The transaction then
+//! tries again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
