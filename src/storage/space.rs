@@ -1,6 +1,8 @@
 //! The free space of the disk, and the reserve that the values of clients must leave free.
 //!
 //! Deletes, the node's own state and compactions may use the reserve. So a node whose disk is full can still make room.
+//!
+//! The reserve is 32 MiB, or a sixteenth of the disk if that is less.
 
 use std::fs::File;
 use std::sync::atomic::{AtomicU32, Ordering};

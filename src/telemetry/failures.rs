@@ -5,6 +5,10 @@
 //!
 //! A node keeps one *series* of reads and one of writes. A series ends after [`FAILURES_FADE`] without a failure.
 //! Successes don't end it, because they may be for other keys. Neither readiness nor `quoral health` looks at it.
+//!
+//! A series *lasts*, and changes the exit code of `status`, once it has at least five failures on one node, over five seconds or more.
+//! A failure does not count if the client may have caused it, for example by overload, a conflict, a timeout under a second, or a
+//! quorum above that of the keyspace.
 
 use std::time::Duration;
 

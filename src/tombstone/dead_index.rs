@@ -7,6 +7,9 @@
 //! keys. A reader seeks past a group that it has no use for, and the trees come due one after the other.
 //!
 //! Invariant: a record with a time of death has an entry at or after that time.
+//!
+//! Caveat: after the grace is shortened, the records from before keep the rounding of the old grace. So their purge can be late by a
+//! quarter of the sum of their TTL and that grace.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

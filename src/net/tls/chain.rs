@@ -8,6 +8,10 @@
 //!
 //! Caveat: the node does not know which authorities its clients trust. It notices a missing intermediate certificate only because
 //! the chain in use has more of them.
+//!
+//! A node's certificate must say `CA:FALSE` (which `openssl req -x509` leaves out), allow `serverAuth`, and be signed with SHA-256 or
+//! SHA-384. Its key must be RSA with 2048 to 4096 bits (not RSA-PSS), Ed25519, or ECDSA with P-256 or P-384. The file of an ECDSA key
+//! must include the public key.
 
 use std::mem::discriminant;
 use std::sync::Arc;

@@ -5,6 +5,7 @@
 //!
 //! Caveat: an old copy goes unnoticed in these cases:
 //! - It was taken in the last seconds before the node stopped.
+//! - None of the running nodes has met the node since the copy was made.
 //! - It was taken while the node ran, and after the node had stopped, all other nodes were killed instead of being shut down cleanly.
 //! - The node is started twice on it, and either the nodes that saw it run on the newer data are down, or it has `durability = "interval"`.
 //! - The directory was replaced with a new disk, and the running nodes have never seen the node with that disk.

@@ -8,7 +8,10 @@
 //!    renewed first.
 //! 2. An empty keyspace is never read. Any other is read once an hour while its rows neither change nor expire.
 //!
-//! Caveat: the counts are too low while trees are rebuilt after a crash.
+//! Caveats:
+//! - The counts are too low while trees are rebuilt after a crash.
+//! - The share of dead rows can be ten percentage points off, or more if one partition key has most rows.
+//! - An estimate is about half a minute old, or older if many large keyspaces change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,6 +7,9 @@
 //! A run is judged against the cost of its own merge, which takes only the newer runs too. So short-lived data gives its space
 //! back as soon beside a terabyte of cold data as without it.
 //!
+//! Deleted data may take about a sixth of the files. When a node has had few or no writes for a minute, or for up to half an hour if
+//! it has many gigabytes, it merges until about 3% are left. That does not apply to values of 16 KiB or more.
+//!
 //! Caveat: values that were overwritten, and not deleted, don't count. The writes that replace them bring merges by themselves.
 
 use std::sync::{Arc, Weak};
