@@ -32,7 +32,10 @@ const RETRY_FOR: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Two passes usually do. More are needed only while nodes issue stamps of the past.
 const PASSES_MAX: u32 = 100;
-/// A node reads the pages of a shard one after the other, while all shards grow at once. Each answer has about 1 MiB at most.
+/// A backup can meet the drop of one volume by chance, and then a node that has not heard of it. If it meets more drops, it reads
+/// more slowly than the history grows, and would only delay its records.
+const BEGINNINGS_MAX: u32 = 3;
+/// All shards grow at once, so one after the other would be too slow. Each answer has about 1 MiB at most.
 const SHARDS_AT_ONCE: usize = 16;
 
 /// Saves the changes of all keyspaces of one backup.
@@ -82,12 +85,10 @@ impl<'a> ChangeSaver<'a> {
         let marks = saved.values().map(|saved| saved.mark_ms);
         let until = marks.chain(saver.cluster.time()).max().unwrap_or_default().min(now());
         let mut ready = Vec::new();
-        for mut reader in readers {
+        for reader in readers {
             let Some(records) = saved.get(&reader.keyspace.id) else { continue };
             if saver.has_resumed_scan(records) {
                 reader.warn("its scan was resumed, so it began before the history was looked at");
-            } else if let Err(error) = reader.rewind().await {
-                reader.warn(&error.message);
             } else if reader.changes.after.ms < until {
                 ready.push(reader);
             }
@@ -113,9 +114,6 @@ fn saved_until(saver: &Saver<'_>, keyspace: &str, log: LogId) -> Moment {
 /// Makes passes until one brings nothing up to the time `until`. Returns the readers that have all changes up to then.
 async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>> {
     let mut until = Moment::at(until);
-    for reader in &readers {
-        until.include(reader.changes.after.ms, reader.changes.after.stamp);
-    }
     for pass in 0..PASSES_MAX {
         // Only the first pass raises the stamp. Otherwise a node whose clock is behind would raise it again and again.
         let mut is_quiet = true;
@@ -126,10 +124,18 @@ async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>
             is_quiet &= stamp > until.stamp;
         };
         for mut reader in std::mem::take(&mut readers) {
-            match reader.pass(&mut see).await {
+            let read =
+                if pass == 0 { reader.first_pass(&mut see).await } else { reader.pass(&mut see).await };
+            match read {
                 Ok(()) => readers.push(reader),
                 Err(error) => reader.warn(&error.message),
             }
+        }
+        // The first pass has found where the changes begin, and they can't end before that.
+        readers.retain(|reader| reader.changes.after.ms < until.ms);
+        for reader in &readers {
+            is_quiet &= reader.changes.after.stamp <= until.stamp;
+            until.include(reader.changes.after.ms, reader.changes.after.stamp);
         }
         if is_quiet {
             for reader in &mut readers {
@@ -165,32 +171,56 @@ impl Reader<'_> {
         Ok((Moment { ms: WallMs(ms), stamp: Stamp(stamp) }, answer.positions))
     }
 
-    /// Goes back to the first change that the last backup lacks, or to the oldest one that the cluster still has.
-    async fn rewind(&mut self) -> Result<(), CliError> {
+    /// Saves from the first change that the last backup lacks, or from the oldest one that the cluster still has.
+    ///
+    /// If a volume is dropped meanwhile, it begins anew. It can't keep what it has read, because a key whose later changes were
+    /// dropped would get an outdated image. It never passes the ends that were noted before the records were read (rule 18).
+    async fn first_pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
         let saved = self.changes.after;
-        // The window may have moved on during the scan.
-        let (earliest, _) = self.seek(Start::End(true)).await?;
-        let (_, starts) = self.seek(Start::AboveStamp(saved.stamp.max(earliest.stamp).0)).await?;
-        for (next, start) in self.next.iter_mut().zip(starts) {
-            *next = std::cmp::min_by_key(*next, start, |at| read_position(*at));
-        }
-        if saved.stamp < earliest.stamp {
-            self.changes.after = Moment { ms: earliest.ms.max(saved.ms), ..earliest };
-            if saved != Moment::default() {
-                note(format!(
-                    "backup: warning: the changes of {} from {} to {} are in no backup, and the cluster no longer has them; \
-                     `quoral history keep` makes its window longer",
-                    self.keyspace.name,
-                    saved.ms.utc(),
-                    self.changes.after.ms.utc()
-                ));
+        let noted = self.next.clone();
+        for beginning in 1.. {
+            let read = async {
+                self.rewind(saved, &noted).await?;
+                self.pass(see).await
+            };
+            match read.await {
+                Ok(()) => break,
+                Err(error) if error.exit == Exit::Gap && beginning < BEGINNINGS_MAX => {
+                    sleep(RETRY_PAUSE).await
+                }
+                Err(error) => return Err(error),
             }
+        }
+        if saved != Moment::default() && saved != self.changes.after {
+            note(format!(
+                "backup: warning: the changes of {} from {} to {} are in no backup, and the cluster no longer has them; \
+                 `quoral history keep` makes its window longer",
+                self.keyspace.name,
+                saved.ms.utc(),
+                self.changes.after.ms.utc()
+            ));
         }
         Ok(())
     }
 
+    /// Goes back to the first change after `saved` that the cluster still has, or to the `noted` end of a shard if that is earlier.
+    async fn rewind(&mut self, saved: Moment, noted: &[HistoryPosition]) -> Result<(), CliError> {
+        let (earliest, _) = self.seek(Start::End(true)).await?;
+        let (_, starts) = self.seek(Start::AboveStamp(saved.stamp.max(earliest.stamp).0)).await?;
+        self.next.clear();
+        for (end, start) in noted.iter().zip(starts) {
+            self.next.push(std::cmp::min_by_key(*end, start, |at| read_position(*at)));
+        }
+        self.changes.after = if saved.stamp < earliest.stamp {
+            Moment { ms: earliest.ms.max(saved.ms), ..earliest }
+        } else {
+            saved
+        };
+        Ok(())
+    }
+
     /// Drains all shards, and saves what is new in them. `see` gets the time and the stamp of each change. After an error
-    /// the reader must not be used again.
+    /// the positions are too far ahead, and the chain has no new event.
     async fn pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
         let client = &self.saver.cluster.client;
         let name = &self.keyspace.name;

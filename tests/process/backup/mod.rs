@@ -11,6 +11,7 @@ mod moments;
 pub mod place;
 mod recovery;
 mod refusals;
+mod shards;
 mod stops;
 mod whole;
 

@@ -13,7 +13,7 @@ use super::whole::{ACCOUNTS, Stop, transfer};
 use super::{WITHIN, assert_same, content, load, start, values};
 use crate::cluster::eventually;
 
-fn create(place: &Place, line: &str) {
+pub fn create(place: &Place, line: &str) {
     // A new cluster reaches the level of histories a little after it is ready.
     eventually(WITHIN, || {
         let ended = place.run(&format!("keyspace create {line} --conflicts cas --history"));
@@ -22,25 +22,36 @@ fn create(place: &Place, line: &str) {
 }
 
 /// A time after all writes so far, and before all later ones.
-fn moment() -> WallMs {
+pub fn moment() -> WallMs {
     let clock = SystemClock::default();
     let at = clock.wall();
     eventually(WITHIN, || (clock.wall() > at).then_some(()).ok_or("the same millisecond".into()));
     at
 }
 
-fn saved<'a>(backup: &'a Value, name: &str) -> &'a Value {
+pub fn saved<'a>(backup: &'a Value, name: &str) -> &'a Value {
     let all = backup["keyspaces"].as_array().expect("a list");
     all.iter().find(|keyspace| keyspace["name"] == name).expect("the keyspace")
 }
 
-fn sum(place: &Place, keyspace: &str) -> i64 {
+pub fn sum(place: &Place, keyspace: &str) -> i64 {
     content(place, keyspace).values().map(|row| values(row)[0].parse::<i64>().expect("a number")).sum()
 }
 
 #[test]
 fn a_dropped_keyspace_gets_its_state_of_a_time_between_two_backups() {
-    let mut place = Place::folder();
+    restore_between_two_backups(Place::folder());
+}
+
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn changes_are_saved_to_s3_and_restored_from_there() {
+    if let Some(place) = Place::s3() {
+        restore_between_two_backups(place);
+    }
+}
+
+fn restore_between_two_backups(mut place: Place) {
     let _cluster = start(&mut place, 1);
     create(&place, "shop");
     place.variables.insert("QUORAL_KEYSPACE", "shop".into());
@@ -72,6 +83,7 @@ fn a_dropped_keyspace_gets_its_state_of_a_time_between_two_backups() {
     let files = place.files("chains");
     let newest = files.last().expect("a file of changes, whose folders come last");
     std::fs::write(newest, "damaged").expect("written");
+    place.reload();
     place.says(1, "backup verify PLACE", "changes-");
     place.says(1, &format!("{restore} --as copy"), "is damaged");
     place.says(0, "backup restore PLACE --as copy", "history of copy is not restored");
