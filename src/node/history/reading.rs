@@ -8,6 +8,8 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+
 use super::History;
 use super::pages::{no_longer_kept, outdated_map};
 use crate::api::history::{HistoryPage, HistoryRead, Start, change_bytes};
@@ -17,7 +19,7 @@ use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
-use crate::types::limits::SCAN_PAGE_BYTES;
+use crate::types::limits::{PAGES_AT_ONCE, SCAN_PAGE_BYTES};
 use crate::types::log_position::{LogPosition, PageId, Shard};
 use crate::types::time::Mono;
 use crate::version::cas::outbox::Change;
@@ -43,6 +45,9 @@ struct Answer<'a> {
     request: &'a HistoryRead,
     page: HistoryPage,
     bytes: usize,
+    /// The pages that it has passed, and the size of their changes, wanted or not.
+    passed_pages: usize,
+    passed_bytes: usize,
 }
 
 impl Answer<'_> {
@@ -54,6 +59,16 @@ impl Answer<'_> {
         self.request.until.is_some_and(|until| self.page.next >= until)
     }
 
+    /// The next pages that are worth getting at once: at most a quarter as many as it has passed, because they may be absent, and
+    /// about one answer's worth of bytes.
+    fn pages_ahead(&self) -> Vec<PageId> {
+        let fitting = SCAN_PAGE_BYTES.saturating_mul(self.passed_pages) / self.passed_bytes.max(1);
+        let count = (self.passed_pages / 4).min(fitting).min(PAGES_AT_ONCE);
+        let first = self.page.next.page;
+        let pages = (first.number..u32::MAX).take(count).map(|number| PageId { number, ..first });
+        pages.filter(|id| self.request.until.is_none_or(|until| LogPosition::start_of(*id) < until)).collect()
+    }
+
     /// Takes as much as it may from the page of its next position.
     fn take(&mut self, page: &Page) -> Result<(), Failure> {
         let LogPosition { page: id, place } = self.page.next;
@@ -61,6 +76,7 @@ impl Answer<'_> {
             if self.is_full() || self.has_reached_until() {
                 return Ok(());
             }
+            self.passed_bytes += change_bytes(key, change);
             if self.request.partition_key.as_ref().is_none_or(|wanted| wanted == key.partition_key()) {
                 self.bytes += change_bytes(key, change);
                 self.page.changes.push((self.page.next, key.clone(), change.clone()));
@@ -68,6 +84,7 @@ impl Answer<'_> {
             self.page.next.place += 1;
         }
         self.page.next = LogPosition::start_of(page.next(id));
+        self.passed_pages += 1;
         Ok(())
     }
 }
@@ -103,7 +120,7 @@ impl History {
         let log = log_in(&map, id, Some(shard))?;
         let start = map.modes.histories.start_of(log);
         let page = HistoryPage { changes: Vec::new(), next: from, is_at_end: false, is_closed: false };
-        let mut answer = Answer { request, page, bytes: 0 };
+        let mut answer = Answer { request, page, bytes: 0, passed_pages: 0, passed_bytes: 0 };
         if !answer.has_reached_until() {
             self.check_volume(log, start, from.page).await?;
         }
@@ -112,6 +129,7 @@ impl History {
             if has_moved && (answer.is_full() || clock.mono() >= answer_at) {
                 return Ok(answer.page);
             }
+            self.read_ahead(id, shard, answer.pages_ahead(), deadline).await;
             match self.cached_page(id, shard, answer.page.next.page, deadline).await {
                 Ok(Some(page)) => answer.take(&page)?,
                 Ok(None) => {
@@ -126,6 +144,18 @@ impl History {
             }
         }
         Ok(HistoryPage { is_at_end: true, is_closed: true, ..answer.page })
+    }
+
+    /// Gets pages into the cache, unless the first is there. A quiet shard has tiny pages, so one round trip for each would be slow.
+    /// An absent page or a failure means nothing here. The reader finds out when it gets there.
+    async fn read_ahead(&self, log: LogId, shard: Shard, pages: Vec<PageId>, deadline: Mono) {
+        if pages.len() > 1 && self.page_cache.lock().get((log, shard, pages[0])).is_none() {
+            let mut reads = Vec::new();
+            for id in pages {
+                reads.push(self.cached_page(log, shard, id, deadline));
+            }
+            join_all(reads).await;
+        }
     }
 
     /// Refuses a page whose volume is dropped, or has never had a part of the log.

@@ -182,6 +182,38 @@ impl Scene {
 }
 
 #[test]
+fn small_pages_do_not_cost_a_round_trip_each() {
+    const PAGES: u32 = 100;
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    let reader = Reader::open(&mut stage, KEYSPACE, 0);
+    for number in 0..PAGES {
+        assert!(!stage.ask(0, Request::new("a", Action::Put(number.into()))).is_error());
+        stage.cluster.run_for(50);
+    }
+    let end = reader.drain(&mut stage).unwrap();
+    assert!(end.page >= PAGES * 9 / 10, "{end:?}");
+    // The time for reading all, with at most `limit` changes in each answer.
+    let mut read_ms = |node: usize, limit: u32| {
+        let began_ms = stage.cluster.now_ms();
+        let mut from = Some(reader.start);
+        let mut all = Vec::new();
+        while from != Some(end) {
+            let request = ReadHistoryRequest { from, until: Some(end), limit, ..Default::default() };
+            let page = Reader { node, ..reader }.ask(&mut stage, request).unwrap();
+            all.extend(values(&page));
+            from = page.next;
+        }
+        assert_eq!(all, Vec::from_iter((0..PAGES).map(|number| number.to_string())));
+        stage.cluster.now_ms() - began_ms
+    };
+    // A second read finds the pages in the node's cache. So the difference is the time for getting them.
+    let one_by_one_ms = read_ms(1, 1) - read_ms(1, 1);
+    let ahead_ms = read_ms(2, 0) - read_ms(2, 0);
+    assert!(2 * ahead_ms < one_by_one_ms, "{ahead_ms} ms, and {one_by_one_ms} ms one by one");
+}
+
+#[test]
 fn a_change_is_filed_within_five_seconds_after_its_filer_has_died() {
     apart!();
     let mut scene = Scene::new();
