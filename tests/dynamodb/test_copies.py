@@ -1,8 +1,10 @@
 """Backups, `dump` and `load` keep tables and all types of their items."""
 
 import base64
+import datetime
 import gzip
 import json
+import time
 
 import pytest
 from nodes import wait_until
@@ -50,6 +52,28 @@ def test_a_restored_table_is_the_same(cluster, clients, tmp_path, length):
     Table(clients[:1], table.name).delete_table()
     cluster.quoral("backup", "restore", tmp_path, "--keyspace", table.name)
     assert_has(table, ITEMS)
+    assert settings(table) == before
+
+
+def test_a_deleted_table_gets_its_items_and_indexes_of_a_time_before_its_backup(cluster, clients, tmp_path):
+    table = indexed_table(clients)
+    table.set_ttl(True)
+    table.write_batches(ITEMS[:4])
+    before = settings(table)
+    table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
+    wait_until(lambda: "EarliestRestorableDateTime" in str(table.describe_continuous_backups()))
+    table.write_batches(ITEMS[4:])
+    at = datetime.datetime.now(datetime.timezone.utc)
+    wait_until(lambda: time.time() > at.timestamp() + 0.01)
+    moved, added = ITEMS[1] | {"l": 7, "g": "y"}, ITEMS[2] | {"sk": 8}
+    table.write_batches([moved, added], deletes=[{"pk": item["pk"], "sk": item["sk"]} for item in (ITEMS[0], ITEMS[5])])
+    cluster.quoral("backup", "create", tmp_path, "--keyspace", table.name)
+    Table(clients[:1], table.name).delete_table()
+
+    moment = at.isoformat(timespec="milliseconds")
+    cluster.quoral("backup", "restore", tmp_path, "--keyspace", table.name, "--at", moment)
+    assert_has(table, ITEMS)
+    assert table.find("g", "y", IndexName="global") == []
     assert settings(table) == before
 
 
