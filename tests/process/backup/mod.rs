@@ -3,6 +3,7 @@
 mod damage;
 mod deleting;
 mod disaster;
+mod faults;
 pub mod format;
 mod histories;
 mod large;
