@@ -98,6 +98,30 @@ pub type Restores = RestoresClient<InterceptedService<Channel, Metadata>>;
 /// The generated client of the `Histories` service, with a deadline.
 pub type Histories = HistoriesClient<InterceptedService<Channel, Metadata>>;
 
+/// A generated client that [`Client::call_with`] can make.
+pub trait Service {
+    fn on(channel: Channel, metadata: Metadata) -> Self;
+}
+
+impl Service for Users {
+    fn on(channel: Channel, metadata: Metadata) -> Users {
+        UsersClient::with_interceptor(channel, metadata).max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+    }
+}
+
+impl Service for Restores {
+    fn on(channel: Channel, metadata: Metadata) -> Restores {
+        RestoresClient::with_interceptor(channel, metadata)
+    }
+}
+
+impl Service for Histories {
+    fn on(channel: Channel, metadata: Metadata) -> Histories {
+        HistoriesClient::with_interceptor(channel, metadata)
+            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
+    }
+}
+
 /// The retries of a verb: a request is tried again until every endpoint has refused it.
 const RETRIES: RetryPolicy = RetryPolicy {
     attempts: u32::MAX,
@@ -275,48 +299,16 @@ impl Client {
         self.call(op, |channel, metadata| send(cluster_client(channel, metadata))).await
     }
 
-    /// Sends one request of the `Users` service, with the same retries as [`Client::call_kv`]. Each attempt gets a copy of
+    /// Sends a message to the service that `send` takes, with the same retries as [`Client::call_kv`]. Each attempt gets a copy of
     /// the message.
-    pub async fn call_users<M: Clone, T, F, Fut>(&self, op: Op, message: M, send: F) -> Result<T, CliError>
+    pub async fn call_with<S, M, T, F, Fut>(&self, op: Op, message: M, send: F) -> Result<T, CliError>
     where
-        F: Fn(Users, M) -> Fut,
+        S: Service,
+        M: Clone,
+        F: Fn(S, M) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let users = |channel, metadata| {
-            UsersClient::with_interceptor(channel, metadata)
-                .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-        };
-        self.call(op, |channel, metadata| send(users(channel, metadata), message.clone())).await
-    }
-
-    /// Does the same as [`Client::call_users`], for the `Histories` service.
-    pub async fn call_histories<M: Clone, T, F, Fut>(
-        &self,
-        op: Op,
-        message: M,
-        send: F,
-    ) -> Result<T, CliError>
-    where
-        F: Fn(Histories, M) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        let histories = |channel, metadata| {
-            HistoriesClient::with_interceptor(channel, metadata)
-                .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-        };
-        self.call(op, |channel, metadata| send(histories(channel, metadata), message.clone())).await
-    }
-
-    /// Does the same as [`Client::call_users`], for the `Restores` service.
-    pub async fn call_restores<M: Clone, T, F, Fut>(&self, op: Op, message: M, send: F) -> Result<T, CliError>
-    where
-        F: Fn(Restores, M) -> Fut,
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call(op, |channel, metadata| {
-            send(RestoresClient::with_interceptor(channel, metadata), message.clone())
-        })
-        .await
+        self.call(op, |channel, metadata| send(S::on(channel, metadata), message.clone())).await
     }
 
     fn metadata(&self, timeout: Duration) -> Metadata {

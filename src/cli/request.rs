@@ -129,7 +129,7 @@ pub fn not_found(error: CliError) -> CliError {
 /// Asks as whom the node sees the caller.
 pub async fn who_am_i(client: &Client) -> Result<proto::WhoAmIResponse, CliError> {
     let send = |mut users: Users, request| async move { users.who_am_i(request).await };
-    client.call_users(Op::Read, proto::WhoAmIRequest {}, send).await
+    client.call_with(Op::Read, proto::WhoAmIRequest {}, send).await
 }
 
 /// Sends one get and returns the answer.

@@ -155,7 +155,7 @@ impl UserVerb {
                     without_token: no_token,
                 };
                 let send = |mut users: Users, request| async move { users.add_user(request).await };
-                let changed = client.call_users(Op::Write, request, send).await;
+                let changed = client.call_with(Op::Write, request, send).await;
                 report(global, changed, Change::Allows, |user| {
                     format!("is added, with the rights: {}", rights_text(user))
                 })
@@ -178,17 +178,17 @@ impl UserVerb {
             }
             UserVerb::Remove { name } => {
                 let send = |mut users: Users, request| async move { users.remove_user(request).await };
-                let changed = client.call_users(Op::Write, proto::RemoveUserRequest { name }, send).await;
+                let changed = client.call_with(Op::Write, proto::RemoveUserRequest { name }, send).await;
                 report(global, changed, Change::Forbids, |_| "is removed".into())
             }
             UserVerb::Grant { name, rights } => {
                 let send = |mut users: Users, request| async move { users.grant_rights(request).await };
-                let changed = client.call_users(Op::Write, rights_request(name, rights)?, send).await;
+                let changed = client.call_with(Op::Write, rights_request(name, rights)?, send).await;
                 report(global, changed, Change::Allows, rights_now)
             }
             UserVerb::Revoke { name, rights } => {
                 let send = |mut users: Users, request| async move { users.revoke_rights(request).await };
-                let changed = client.call_users(Op::Write, rights_request(name, rights)?, send).await;
+                let changed = client.call_with(Op::Write, rights_request(name, rights)?, send).await;
                 report(global, changed, Change::Forbids, rights_now)
             }
             UserVerb::Token(verb) => verb.run(global, &client).await,
@@ -203,7 +203,7 @@ impl TokenVerb {
                 let request =
                     proto::AddTokenRequest { name, expires_in_ms: expires.map_or(0, millis), dynamodb };
                 let send = |mut users: Users, request| async move { users.add_token(request).await };
-                let changed = client.call_users(Op::Write, request, send).await;
+                let changed = client.call_with(Op::Write, request, send).await;
                 if dynamodb && let Ok(changed) = &changed {
                     note_signing(changed)?;
                 }
@@ -219,7 +219,7 @@ impl TokenVerb {
                     id.strip_prefix("qrl_").map_or(&*id, |rest| rest.get(..8).unwrap_or(rest)).to_owned();
                 let send = |mut users: Users, request| async move { users.revoke_token(request).await };
                 let changed =
-                    client.call_users(Op::Write, proto::RevokeTokenRequest { name, token_id }, send).await;
+                    client.call_with(Op::Write, proto::RevokeTokenRequest { name, token_id }, send).await;
                 report(global, changed, Change::Forbids, tokens_now)
             }
         }
@@ -259,7 +259,7 @@ impl WhoamiArgs {
 /// The user with this name, or all users if the name is empty.
 pub(super) async fn users(client: &Client, name: &str) -> Result<Vec<proto::UserInfo>, CliError> {
     let send = |mut users: Users, request| async move { users.list_users(request).await };
-    let answer = client.call_users(Op::Read, proto::ListUsersRequest { name: name.into() }, send).await;
+    let answer = client.call_with(Op::Read, proto::ListUsersRequest { name: name.into() }, send).await;
     Ok(answer.map_err(not_found)?.users)
 }
 

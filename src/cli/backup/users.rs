@@ -108,13 +108,13 @@ pub async fn restore(
             Some(known) if rights.iter().all(|right| known.rights.contains(right)) => continue,
             Some(_) => {
                 let send = |mut users: Users, request| async move { users.grant_rights(request).await };
-                cluster.client.call_users(Op::Write, proto::RightsRequest { name, rights }, send).await?
+                cluster.client.call_with(Op::Write, proto::RightsRequest { name, rights }, send).await?
             }
             None => {
                 note(format!("restore: adding user {name:?}"));
                 let send = |mut users: Users, request| async move { users.add_user(request).await };
                 let request = proto::AddUserRequest { name, rights, expires_in_ms: 0, without_token: true };
-                cluster.client.call_users(Op::Write, request, send).await?
+                cluster.client.call_with(Op::Write, request, send).await?
             }
         };
         changed += 1;

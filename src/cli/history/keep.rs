@@ -26,8 +26,7 @@ impl KeepArgs {
     pub async fn run(self, global: &Global) -> CliResult {
         let window_ms = millis(self.window);
         let send = |mut histories: Histories, request| async move { histories.keep_history(request).await };
-        let answer =
-            global.client()?.call_histories(Op::Write, KeepHistoryRequest { window_ms }, send).await?;
+        let answer = global.client()?.call_with(Op::Write, KeepHistoryRequest { window_ms }, send).await?;
         if global.json() {
             output::print_json(&json!({ "window_ms": window_ms, "map_version": answer.map_version }))?;
         } else {

@@ -12,7 +12,7 @@ use crate::types::units::{self, TIMES};
 
 pub async fn run(global: &Global) -> CliResult {
     let send = |mut histories: Histories, request| async move { histories.list_histories(request).await };
-    let all = global.client()?.call_histories(Op::Read, ListHistoriesRequest {}, send).await?;
+    let all = global.client()?.call_with(Op::Read, ListHistoriesRequest {}, send).await?;
     if global.json() {
         output::print_json(&histories::to_json(&all))?;
     } else if all.histories.is_empty() {

@@ -86,7 +86,7 @@ fn state(restore: &Restore) -> String {
 
 async fn running(client: &Client) -> Result<Vec<Restore>, CliError> {
     let send = |mut restores: Restores, request| async move { restores.list_restores(request).await };
-    Ok(client.call_restores(Op::Read, ListRestoresRequest {}, send).await?.restores)
+    Ok(client.call_with(Op::Read, ListRestoresRequest {}, send).await?.restores)
 }
 
 async fn list(global: &Global) -> CliResult {
@@ -181,8 +181,7 @@ impl RestoreArgs {
         // The node files all waiting changes before it answers.
         let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
-        let begun =
-            patient.client()?.call_restores(Op::Write, request, send).await?.restore.unwrap_or_default();
+        let begun = patient.client()?.call_with(Op::Write, request, send).await?.restore.unwrap_or_default();
         wait_for(&global.client()?, &begun).await?;
         if global.json() {
             output::print_json(&json!({ "restored": keyspaces_json(&begun), "at_ms": begun.at_ms }))?;

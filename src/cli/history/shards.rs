@@ -17,19 +17,19 @@ pub async fn seek(
 ) -> Result<HistoryPositions, CliError> {
     let request = SeekHistoryRequest { shards: Some(shards), start, timeout_ms: 0 };
     let send = |mut histories: Histories, request| async move { histories.seek_history(request).await };
-    client.call_histories(Op::Read, request, send).await
+    client.call_with(Op::Read, request, send).await
 }
 
 /// Returns the end of each shard, before which are all writes that were acknowledged before the call.
 pub async fn drain(client: &Client, shards: HistoryShards) -> Result<HistoryPositions, CliError> {
     let request = DrainHistoryRequest { shards: Some(shards), timeout_ms: 0 };
     let send = |mut histories: Histories, request| async move { histories.drain_history(request).await };
-    client.call_histories(Op::Read, request, send).await
+    client.call_with(Op::Read, request, send).await
 }
 
 pub async fn read(client: &Client, request: ReadHistoryRequest) -> Result<ReadHistoryResponse, CliError> {
     let send = |mut histories: Histories, request| async move { histories.read_history(request).await };
-    client.call_histories(Op::Read, request, send).await
+    client.call_with(Op::Read, request, send).await
 }
 
 /// Reads one shard to its end, or up to a position.

@@ -111,12 +111,12 @@ async fn new_token(client: &Client, dynamodb: bool) -> Result<String, CliError> 
     let request =
         proto::AddUserRequest { name: USER.into(), rights, without_token: true, ..Default::default() };
     let add_user = |mut users: Users, request| async move { users.add_user(request).await };
-    if let Err(error) = client.call_users(Op::Write, request, add_user).await
+    if let Err(error) = client.call_with(Op::Write, request, add_user).await
         && error.code != "ALREADY_EXISTS"
     {
         return Err(error);
     }
     let request = proto::AddTokenRequest { name: USER.into(), expires_in_ms: 0, dynamodb };
     let add_token = |mut users: Users, request| async move { users.add_token(request).await };
-    Ok(client.call_users(Op::Write, request, add_token).await?.token)
+    Ok(client.call_with(Op::Write, request, add_token).await?.token)
 }
