@@ -169,6 +169,12 @@ impl Histories {
         log.beginning().map(|(_, wall)| wall)
     }
 
+    /// The time from which on a reader finds the changes of a log, in any state.
+    pub fn kept_since(&self, log: &Log) -> WallMs {
+        let oldest = self.volumes.get(&self.start_of(log).volume).map(|volume| volume.created);
+        self.earliest_time(log).unwrap_or_else(|| log.created.max(oldest.unwrap_or_default()))
+    }
+
     /// An upper bound for the encoded logs. It has room for the ends of open streams, so that closing never meets the limit.
     pub(super) fn bytes(&self) -> usize {
         let of_log = |log: &Log| {

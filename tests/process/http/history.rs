@@ -23,6 +23,12 @@ fn a_loop_of_gets_brings_each_change_once() {
     ask(node, "DELETE /v1/shop/k0?sort=%FF", &[], "").is(204);
 
     let mut answer = page("from=10m&limit=3");
+    let begins_ms = answer["begins_ms"].as_u64().expect("the history is younger than ten minutes");
+    let cursor = answer["cursor"].as_str().expect("a cursor");
+    for query in [format!("from={begins_ms}"), "from=start".into(), format!("from=10m&cursor={cursor}")] {
+        let whole = page(&query);
+        assert!(whole.get("begins_ms").is_none() && whole["enabling"] == false, "{query}: {whole}");
+    }
     let mut numbers = BTreeSet::new();
     loop {
         let changes = answer["changes"].as_array().expect("a list");

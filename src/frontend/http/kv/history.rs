@@ -18,6 +18,7 @@ use crate::frontend::grpc::history::{only, seek_all};
 use crate::frontend::http::problem::Problem;
 use crate::frontend::http::query::parse_millis;
 use crate::proto::{HistoryChange, HistoryImage, HistoryPosition};
+use crate::ring::histories::LogState;
 use crate::text::escape::excerpt;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
@@ -62,6 +63,10 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
     let admitted = call.admit(Some(Reads::Scan))?;
     let log = cursor.as_ref().map(|cursor| LogId(cursor[0].log));
     let found = call.node.find_history(&call.caller, &call.keyspace, log).await?;
+    // Without these two fields, changes that were not kept would look like a quiet keyspace.
+    let is_enabling = found.log.state == LogState::Enabling;
+    let kept_since = found.map.modes.histories.kept_since(&found.log);
+    let is_too_early = cursor.is_none() && matches!(start, Start::Time(time) if time < kept_since);
     let from = match cursor {
         Some(cursor) => check_cursor(&call, &found, &wanted, cursor)?,
         None => begin(&call, &found, &wanted, start).await?,
@@ -72,6 +77,10 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
         json.raw(r#""changes":"#).array(changes, write_change);
         json.raw(r#","cursor":"#).value(&history_cursor::write(&cursor));
         json.raw(r#","at_end":"#).value(&is_at_end).raw(r#","closed":"#).value(&is_closed);
+        json.raw(r#","enabling":"#).value(&is_enabling);
+        if is_too_early {
+            json.raw(r#","begins_ms":"#).value(&kept_since.0);
+        }
     });
     Ok(answer.await?)
 }
