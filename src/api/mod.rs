@@ -304,6 +304,8 @@ pub trait RestoreHandler: Guarded {
 pub trait TableHandler: IndexHandler + HistoryHandler + RestoreHandler + ClusterHandler {
     /// Asks the other members for a newer cluster map, and returns the newest one.
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>>;
+    /// Waits only for a majority, and fails unless the map is as new as theirs.
+    fn decided_map(&self) -> BoxFuture<'_, Result<Arc<ClusterMap>, Failure>>;
     /// The names of a table's indexes that too few nodes have built for a query.
     fn building_indexes(&self, map: Arc<ClusterMap>, table: KeyspaceId) -> BoxFuture<'_, BTreeSet<String>>;
     /// An estimate for the whole cluster, which can be a minute old. It is zero while there is none.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cluster::{Cluster, Setup, Weather};
+use crate::full_disks::keep_old_map;
 use crate::keyspaces::channel;
 
 const TABLE: &str = "orders";
@@ -20,8 +21,10 @@ type Answer = (u16, Value);
 /// Returns `None` if the connection fails before the whole answer has come.
 pub async fn post(node: &str, operation: &str, body: &str) -> Option<Answer> {
     let mut stream = turmoil::net::TcpStream::connect((node, 8_000)).await.ok()?;
+    let is_of_streams = ["DescribeStream", "GetShardIterator", "GetRecords"].contains(&operation);
+    let service = if is_of_streams { "DynamoDBStreams" } else { "DynamoDB" };
     let request = format!(
-        "POST / HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\nX-Amz-Target: DynamoDB_20120810.{operation}\r\n\
+        "POST / HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\nX-Amz-Target: {service}_20120810.{operation}\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
@@ -137,6 +140,42 @@ fn a_node_that_has_missed_a_replacement_shows_no_old_item_and_asks_for_a_retry()
     cluster.heal();
     let mut answers = (0..200).map(|_| call(cluster, 2, "GetItem", json!({ "Key": key() })));
     assert_eq!(answers.find(|(status, _)| *status != 503), Some((200, json!({}))));
+}
+
+#[test]
+fn a_node_that_has_missed_the_end_of_a_stream_gives_no_later_record() {
+    apart!();
+    let cluster = &mut with_table();
+    let node = cluster.hosts[0].name.clone();
+    cluster.client("history", async move {
+        let name = TABLE.into();
+        let request =
+            UpdateKeyspaceRequest { name, history: Some(true), history_shards: 1, ..Default::default() };
+        ClusterClient::new(channel(&node)).update_keyspace(request).await.expect("a history");
+    });
+    cluster.run_clients();
+    let set_stream = |cluster: &mut Cluster, is_enabled: bool| {
+        let specification = json!({ "StreamEnabled": is_enabled, "StreamViewType": "KEYS_ONLY" });
+        done(cluster, "UpdateTable", json!({ "StreamSpecification": specification }))
+    };
+    let arn = set_stream(cluster, true)["TableDescription"]["LatestStreamArn"].take();
+    let described = done(cluster, "DescribeStream", json!({ "StreamArn": arn }));
+    let shard = &described["StreamDescription"]["Shards"][0]["ShardId"];
+    let start = json!({ "StreamArn": arn, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
+    let iterator = done(cluster, "GetShardIterator", start);
+    done(cluster, "PutItem", json!({ "Item": key() }));
+
+    keep_old_map(cluster, 2);
+    set_stream(cluster, false);
+    done(cluster, "PutItem", json!({ "Item": { "id": { "S": "later" } } }));
+    cluster.run_for(3_000);
+    let (status, refusal) = call(cluster, 2, "GetRecords", iterator.clone());
+    assert!(status == 503 && refusal.to_string().contains("the newest cluster map"), "{refusal}");
+
+    cluster.hosts[2].storage.set_capacity(None);
+    let (_, page) = call(cluster, 2, "GetRecords", iterator);
+    let keys = page["Records"].as_array().into_iter().flatten().map(|record| &record["dynamodb"]["Keys"]);
+    assert_eq!((Vec::from_iter(keys), page.get("NextShardIterator")), (vec![&key()], None), "{page}");
 }
 
 #[test]

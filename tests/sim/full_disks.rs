@@ -41,6 +41,11 @@ fn fill_to_the_last_byte(cluster: &Cluster, node: usize) {
     storage.set_capacity(Some(storage.disk_bytes()));
 }
 
+/// The node can't store a larger map any more, however much it deletes. But it still reads from the others.
+pub fn keep_old_map(cluster: &Cluster, node: usize) {
+    cluster.hosts[node].storage.set_capacity(Some(0));
+}
+
 fn name(node: usize) -> String {
     format!("n{}", node + 1)
 }

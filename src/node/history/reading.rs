@@ -105,8 +105,12 @@ impl History {
         if let Ok(map) = self.map_where(is_new_enough).await {
             return Ok(Some(map));
         }
-        let decided = Box::pin(self.consensus.maps.of_majority(&self.consensus.links)).await;
-        Ok(Some(decided.map_err(|_| outdated_map())?).filter(|map| is_new_enough(map)))
+        Ok(Some(self.decided_map().await?).filter(|map| is_new_enough(map)))
+    }
+
+    /// A map that is no older than that of a majority.
+    pub async fn decided_map(&self) -> Result<Arc<ClusterMap>, Failure> {
+        Box::pin(self.consensus.maps.of_majority(&self.consensus.links)).await.map_err(|_| outdated_map())
     }
 
     /// Returns the next changes. After a quarter of its time it reads no further page.

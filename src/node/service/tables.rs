@@ -9,6 +9,7 @@ use crate::net::transport::BoxFuture;
 use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
 use crate::ring::transition::replicas::OwnerList;
+use crate::types::error::Failure;
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::sizes::KeyspaceSize;
 
@@ -27,6 +28,10 @@ fn are_enough(route: &Route, nodes: &BTreeSet<NodeId>) -> bool {
 impl TableHandler for NodeService {
     fn fetch_map(&self) -> BoxFuture<'_, Arc<ClusterMap>> {
         Box::pin(self.maps.newest(&self.coordinator.links))
+    }
+
+    fn decided_map(&self) -> BoxFuture<'_, Result<Arc<ClusterMap>, Failure>> {
+        Box::pin(self.history.decided_map())
     }
 
     fn size_of(&self, keyspace: KeyspaceId) -> BoxFuture<'_, KeyspaceSize> {

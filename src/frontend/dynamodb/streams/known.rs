@@ -44,9 +44,12 @@ impl KnownStream {
     }
 
     pub async fn newest(call: &Call, name: &StreamName) -> Result<KnownStream, ApiError> {
-        let map = call.newest_map().await?;
-        call.node.guard().know_table(&map, &call.caller, call.operation, &name.table)?;
-        KnownStream::find(&map, name).ok_or_else(|| {
+        KnownStream::in_map(call, &*call.newest_map().await?, name)
+    }
+
+    fn in_map(call: &Call, map: &ClusterMap, name: &StreamName) -> Result<KnownStream, ApiError> {
+        call.node.guard().know_table(map, &call.caller, call.operation, &name.table)?;
+        KnownStream::find(map, name).ok_or_else(|| {
             let StreamName { table, label } = name;
             let text = format!("Requested resource not found: Stream: {} of {table} not found", echo(label));
             ErrorType::ResourceNotFound.with(text)
@@ -96,6 +99,25 @@ impl KnownStream {
 
     /// Reads from a position that a client has named. It may be just behind the end, because the end is found before the map has it.
     pub async fn read(
+        &self,
+        call: &Call,
+        shard: Shard,
+        from: LogPosition,
+        most: usize,
+    ) -> Result<HistoryPage, ApiError> {
+        let page = self.read_up_to_end(call, shard, from, most).await?;
+        if page.changes.is_empty() || self.stream.ended.is_some() {
+            return Ok(page);
+        }
+        // Rule 5.
+        let decided = KnownStream::in_map(call, &*call.node.decided_map().await?, &self.name)?;
+        if decided.stream.ended.is_none() {
+            return Ok(page);
+        }
+        decided.read_up_to_end(call, shard, from, most).await
+    }
+
+    async fn read_up_to_end(
         &self,
         call: &Call,
         shard: Shard,

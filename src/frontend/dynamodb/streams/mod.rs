@@ -6,6 +6,8 @@
 //! 2. An iterator is the ARN of a stream and a sequence number. It never expires, and grants nothing: each call checks the right.
 //! 3. A node fetches the newest map before it says that a stream is missing. Amazon's adapter takes that error for the end of a shard.
 //! 4. A stream that is `ENABLING` has its shards already, and can be read.
+//! 5. After a node has read changes, it asks a majority whether the stream is still open. The log may go on behind its end. So no write
+//!    that begins after the stream was disabled has a record. One that runs at that time may have a record behind the end.
 
 pub mod describe;
 pub mod iterator;
