@@ -19,7 +19,7 @@ use crate::cas::client::KEYSPACE;
 use crate::cas::history::{Action, Request};
 use crate::cas::stage::{Stage, setup};
 use crate::cluster::{Cluster, Setup};
-use crate::full_disks::fill;
+use crate::full_disks::{fill, keep_old_map};
 use crate::index::channel;
 use crate::transactions::stored::registers;
 
@@ -353,6 +353,42 @@ fn a_reader_finds_its_place_and_is_refused_beyond_the_end() {
         let code = reader.read(stage, beyond).map_err(|status| status.code());
         assert_eq!(code, Err(Code::InvalidArgument), "{beyond:?}");
     }
+}
+
+/// A consumer gives up after a refusal, but tries again if the node is unavailable.
+fn assert_valid_in_a_newer_map(stage: &mut Stage, reader: Reader, position: HistoryPosition) {
+    let refusal = reader.read(stage, position).expect_err("the node can't know the position");
+    assert_eq!(refusal.code(), Code::Unavailable, "{refusal}");
+    stage.cluster.hosts[reader.node].storage.set_capacity(None);
+    reader.read(stage, position).expect("the node fetches the map");
+}
+
+#[test]
+fn a_node_with_an_old_map_does_not_call_a_new_history_unknown() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    keep_old_map(&stage.cluster, 2);
+    run(&mut stage, async { switch(channel(0), KEYSPACE, true).await }).unwrap();
+    let map = stage.cluster.newest_map();
+    let (id, log) = map.modes.histories.newest_log_named(KEYSPACE).expect("it has begun");
+    let start = HistoryPosition { log: id.0, volume: log.first_volume.0, ..Default::default() };
+    assert_valid_in_a_newer_map(&mut stage, Reader { node: 2, start }, start);
+}
+
+#[test]
+fn a_node_with_an_old_map_does_not_refuse_a_position_in_a_new_volume() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    let reader = Reader::open(&mut stage, KEYSPACE, 0);
+    keep_old_map(&stage.cluster, 2);
+    stage.cluster.hosts[0].wanted_volumes.store(reader.start.volume + 1, Ordering::Relaxed);
+    let is_sealed = |stage: &Stage| {
+        stage.cluster.newest_map().modes.histories.volumes.values().any(|volume| volume.is_sealed)
+    };
+    stage.wait_out(|stage| (!is_sealed(stage)).then(|| "no volume is sealed".into())).unwrap();
+    let end = reader.seek(&mut stage, Some(Start::End(true))).unwrap();
+    assert!(end.volume > reader.start.volume);
+    assert_valid_in_a_newer_map(&mut stage, Reader { node: 2, ..reader }, end);
 }
 
 #[test]
