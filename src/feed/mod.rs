@@ -38,7 +38,8 @@
 //! - A mark is a time of the serving node's clock. Rule 9 trusts that clocks differ by less than some minutes.
 //! - A key that can't be read holds up the journal that names it. So does a pointer whose source is down, and a witness that is down.
 //!   A reader that was behind during a transfer may therefore get no mark until all nodes are back.
-//! - In a keyspace with a history, the trim of an outbox makes a new version of its key. So readers often get a change twice.
+//! - In a keyspace with a history, the trim of an outbox makes a new version of its key. Its entry costs a get, but a stream that has just
+//!   sent that write does not repeat it.
 //! - A new incarnation keeps the entries of the old one, because it keeps the records. Readers get those changes again.
 //! - A disk that was set back makes no gap if its node begins a new incarnation, or if the reader's last round came
 //!   before the snapshot. Backups therefore scan anew when a majority has new incarnations.

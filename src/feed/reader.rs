@@ -69,6 +69,26 @@ struct Round {
     open: BTreeMap<Claim, ShortDigest>,
 }
 
+/// What the client has of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Sent {
+    digest: Option<ShortDigest>,
+    /// For a `cas` key that is not held: the stamp of its write, and whether it has a value.
+    write: Option<(Stamp, bool)>,
+}
+
+impl Sent {
+    fn of(found: &Found) -> Sent {
+        let cas = found.record.as_deref().filter(|record| record.cas().is_ok() && !found.is_held());
+        Sent { digest: found.digest(), write: cas.map(|record| (record.stamp(), record.has_value())) }
+    }
+
+    /// A `cas` write gets a new ballot, and so a new digest, when its outbox is trimmed or a get decides it again.
+    fn is_same(self, other: Sent) -> bool {
+        self.digest == other.digest || (self.write.is_some() && self.write == other.write)
+    }
+}
+
 /// The state of one stream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Reader {
@@ -76,7 +96,7 @@ pub struct Reader {
     topology: Arc<Topology>,
     round: Option<Round>,
     /// By the hash of the key. The newer half is first.
-    recent: [BTreeMap<[u8; 16], Option<ShortDigest>>; 2],
+    recent: [BTreeMap<[u8; 16], Sent>; 2],
     marks: Marks,
     /// The last mark, and when it was sent.
     marked: Option<(Moment, Mono)>,
@@ -109,9 +129,9 @@ impl Reader {
         &self.topology
     }
 
-    fn was_sent_last(&self, key: &FeedKey, digest: Option<ShortDigest>) -> bool {
+    fn sent_last(&self, key: &FeedKey) -> Option<Sent> {
         let key = hash(key);
-        self.recent.iter().find_map(|half| half.get(&key)) == Some(&digest)
+        self.recent.iter().find_map(|half| half.get(&key)).copied()
     }
 
     fn is_gone(&self, journal: JournalId) -> bool {
@@ -190,7 +210,9 @@ impl Reader {
                 claims.entry(claim).or_insert((rank, digest)).1 = digest;
             }
         }
-        claims.retain(|claim, (_, digest)| !self.was_sent_last(&claim.key, Some(*digest)));
+        claims.retain(|claim, (_, digest)| {
+            self.sent_last(&claim.key).is_none_or(|sent| sent.digest != Some(*digest))
+        });
         if canary::is_on(Canary::EndsNotedLate) && !matches!(self.cursor.scan, Scan::Ended(_)) {
             claims.clear();
         }
@@ -245,14 +267,16 @@ impl Reader {
             self.cursor.bookmarks.retain(|journal, _| Some(*journal) != oldest);
         }
         for (key, found) in found {
-            let digest = found.digest();
-            if !self.was_sent_last(&key, digest)
-                && (digest.is_some() || !canary::is_on(Canary::PurgedKeyUnsent))
-            {
-                // The lookup has not waited for this hold, so the hold's own entry must lead to another one.
-                if !found.is_held() {
-                    self.recent[0].insert(hash(&key), digest);
-                }
+            let sent = Sent::of(&found);
+            if sent.digest.is_none() && canary::is_on(Canary::PurgedKeyUnsent) {
+                continue;
+            }
+            let is_news = self.sent_last(&key).is_none_or(|last| !last.is_same(sent));
+            // The lookup has not waited for this hold, so the hold's own entry must lead to another one.
+            if !found.is_held() {
+                self.recent[0].insert(hash(&key), sent);
+            }
+            if is_news {
                 self.cursor.has_changes = true;
                 effects.push(Effect::Change(key, found));
             }

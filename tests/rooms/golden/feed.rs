@@ -2,7 +2,7 @@
 //!
 //! A `feed` has a reader and the real journals of the nodes n1 to n4, of which the first three are the owners. `n1.2` is the second
 //! incarnation of n1. `a=v7` is a version of the key `a`. The script says what lookups find: `a=v7+n1` was also
-//! witnessed by n1. A mark is shown as the number of its round.
+//! witnessed by n1. `v7@2` is the `cas` write v7 under the ballot 2. A mark is shown as the number of its round.
 
 use quoral::canary::Canary;
 use quoral::feed::cursor::{Cursor, Scan, Start};
@@ -16,7 +16,8 @@ use quoral::ring::transition::assignment::Assignment;
 use quoral::ring::transition::quorum::Quorum;
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, Storage};
-use quoral::types::ids::{Incarnation, MapVersion};
+use quoral::types::ids::{Incarnation, MapVersion, Nonce};
+use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 
 use super::*;
 use crate::feed::{FEED, PARTITION, SUBJECT, key, topology};
@@ -24,6 +25,18 @@ use crate::feed::{FEED, PARTITION, SUBJECT, key, topology};
 fn journal_id(text: &str) -> JournalId {
     let (name, incarnation) = text.split_once('.').unwrap_or((text, "1"));
     JournalId { node: node(name), incarnation: Incarnation(incarnation.parse().expect("a number")) }
+}
+
+fn record(text: &str) -> Single {
+    let Some((write, number)) = text.split_once('@') else { return super::record(text) };
+    let number = BallotNumber(number.parse().expect("a number"));
+    let payload = Payload::Value(write.to_owned().into());
+    Some(Arc::new(Record::Cas(Arc::new(CasVersion {
+        ballot: CasBallot { epoch: FEED, number, process: Nonce(1), sequel: 0 },
+        is_vote: false,
+        register: Register { stamp: super::record(write)?.stamp(), payload, ..Register::ABSENT },
+        receipts: Default::default(),
+    }))))
 }
 
 fn digest(text: &str) -> ShortDigest {
