@@ -11,7 +11,7 @@
 //! 3. A tombstone is purged only after two confirmations that are ten minutes apart, and no test runs that long.
 
 mod cas;
-mod dynamodb;
+pub mod dynamodb;
 mod feed;
 mod formats;
 mod index;

@@ -1,6 +1,7 @@
 //! The readers of a history, on real nodes. `http/history.rs` has those of HTTP.
 
 mod command;
+mod dropped;
 mod grpc;
 
 use quoral_client::{Client, Keyspace};
