@@ -51,6 +51,7 @@ use crate::version::entries::{self, Bounds, Filter};
 /// An item that is written with a time in the past, or whose delete has failed, waits for the next pass.
 const BETWEEN_PASSES: Duration = Duration::from_secs(5);
 /// A step looks at this many of the tables that had nothing to delete. So any number of idle tables costs the same.
+/// The price: among a hundred tables with a TTL, the first item of an idle one can wait for a quarter of a minute.
 const IDLE_TABLES_OF_STEP: usize = 8;
 
 /// The job, with what it uses of the node.

@@ -1,4 +1,6 @@
 //! The description of a table. Item counts and sizes are estimates.
+//!
+//! Caveat: a node that has not sampled an index yet, or has none of the table's items, shows the table's numbers for that index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
