@@ -151,6 +151,7 @@ impl Mutation {
         match self {
             Mutation::Delete | Mutation::Check | Mutation::Get => false,
             Mutation::Item(write) => matches!(write.change, Change::Put(_) | Change::Update(_)),
+            Mutation::Redis(program) => program.may_store(),
             _ => true,
         }
     }

@@ -198,6 +198,12 @@ impl Program {
         self.steps.iter().any(|step| step.kind().1 != Access::Read)
     }
 
+    /// Whether it may do more than read and delete keys.
+    pub fn may_store(&self) -> bool {
+        let stores = |(name, access)| access != Access::Read && !matches!(name, "del" | "getdel" | "unlink");
+        self.steps.iter().map(Step::kind).any(stores)
+    }
+
     /// Whether its reply tells something about what is stored.
     pub fn reads(&self) -> bool {
         matches!(self.framing, Framing::Transaction(Some(_)))

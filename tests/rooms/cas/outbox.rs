@@ -9,6 +9,7 @@ use quoral::machine::Machine as _;
 use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
+use quoral::redis::reply::Protocol;
 use quoral::types::ids::{KeyspaceId, LogId, NodeId, RequestId};
 use quoral::types::limits::{HOLD_WAIT, OUTBOX_BYTES, OUTBOX_ENTRY_BYTES};
 use quoral::types::policy::Conflicts;
@@ -18,6 +19,7 @@ use quoral::version::cas::command::{CasWrite, Command, CommandResult, Mutation, 
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::{AttemptId, Fate, Holder, Release, Token};
 use quoral::version::cas::outbox::{Change, Entry, Image, Logging, Origin, Trim};
+use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::version::{CasVersion, Register};
 use quoral::version::codec::{decode_record, encode_record, for_backup};
@@ -294,6 +296,29 @@ fn a_full_outbox_refuses_new_values_and_nothing_else() {
     assert!(key.run(OPEN, hold(write(5, Mutation::Delete))).outcome.is_ok());
     key.run(OPEN, release(1, Fate::Applied));
     assert_eq!(key.origins(LOG), [Origin::Client, Origin::Client, Origin::Transaction]);
+}
+
+#[test]
+fn a_full_outbox_lets_redis_commands_delete_the_key() {
+    let run = |commands: &[&'static str]| {
+        let step = |line: &&'static str| Step::Command(line.split(' ').map(Bytes::from).collect());
+        let steps = commands.iter().map(step).collect();
+        let program = Program {
+            steps,
+            framing: Framing::Pipeline,
+            protocol: Protocol::default(),
+            value_limit: OUTBOX_BYTES,
+        };
+        let mut key = Key::written_twice(OUTBOX_BYTES);
+        let result = key.run(OPEN, Command::Write(write(3, Mutation::Redis(program.into()))));
+        result.outcome.map(|_| key.register().value().is_none())
+    };
+    for deleting in [&["DEL k"][..], &["unlink k"], &["getdel k"], &["exists k", "del k"]] {
+        assert_eq!(run(deleting), Ok(true), "{deleting:?}");
+    }
+    for storing in [&["del k", "set k 1"][..], &["expire k 9"]] {
+        assert_eq!(run(storing), Err(Obstacle::OutboxFull(LOG)), "{storing:?}");
+    }
 }
 
 /// Runs a coordinator whose replicas all have `key`, until it waits. Returns the outcomes that it has told.
