@@ -115,10 +115,19 @@ impl Changes {
     }
 }
 
-/// The write that the hidden index needs beside that of a record. A put of its entry costs less than a look at the old record.
-fn hidden_write(storage: &dyn Storage, id: IndexId, storage_key: &[u8], new: &RecordState) -> Option<Write> {
+/// Says from memory whether a hidden index has the entry with this storage key. After `None` the old record must be read.
+pub type IsStored<'a> = &'a dyn Fn(&[u8]) -> Option<bool>;
+
+/// The write that the hidden index needs beside that of a record.
+fn hidden_write(
+    storage: &dyn Storage,
+    is_stored: IsStored<'_>,
+    id: IndexId,
+    storage_key: &[u8],
+    new: &RecordState,
+) -> Option<Write> {
     let (partition, _) = schema::split_range(storage_key)?;
-    let entry = || key_of(id, &unfiled::entry(partition, storage_key));
+    let entry = key_of(id, &unfiled::entry(partition, storage_key));
     let record = match new {
         RecordState::Nothing => None,
         RecordState::Sound(stored) => Some(&stored.record),
@@ -128,15 +137,17 @@ fn hidden_write(storage: &dyn Storage, id: IndexId, storage_key: &[u8], new: &Re
         }
     };
     if record.is_some_and(unfiled::is_listed) {
-        return Some(Write::Put(entry(), Bytes::new()));
+        return Some(Write::Put(entry, Bytes::new()));
     }
-    let old = stored::load(storage, storage_key);
-    let may_have_entry = old.map_or(true, |old| old.is_some_and(|old| unfiled::is_listed(&old.record)));
-    may_have_entry.then(|| Write::Delete(entry()))
+    let may_have_entry = is_stored(&entry).unwrap_or_else(|| {
+        let old = stored::load(storage, storage_key);
+        old.map_or(true, |old| old.is_some_and(|old| unfiled::is_listed(&old.record)))
+    });
+    may_have_entry.then_some(Write::Delete(entry))
 }
 
 /// What must be written together with `batch`. It reads the old records of keyspaces that have an index.
-pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
+pub fn changes(storage: &dyn Storage, is_stored: IsStored<'_>, modes: &Modes, batch: &Batch) -> Changes {
     let mut changes = Changes::default();
     let mut seen = BTreeSet::new();
     // The last write of a key counts.
@@ -150,7 +161,7 @@ pub fn changes(storage: &dyn Storage, modes: &Modes, batch: &Batch) -> Changes {
             Write::Delete(_) => Ok(RecordState::Nothing),
         };
         if let (Some(id), Ok(new)) = (modes.hidden_index(keyspace), &new) {
-            changes.writes.extend(hidden_write(storage, id, write.key(), new));
+            changes.writes.extend(hidden_write(storage, is_stored, id, write.key(), new));
         }
         let Some(indexes) = modes.indexes.get(&keyspace) else { continue };
         let Some((_, _, key)) = schema::split_record_key(write.key()) else { continue };

@@ -146,6 +146,11 @@ impl UnfiledEntries {
         self.0.lock().complete_copy().map(|copy| copy.storage_keys.len())
     }
 
+    /// Whether the entry with this storage key is stored. `None` while listings read the disk.
+    pub fn has(&self, storage_key: &[u8]) -> Option<bool> {
+        self.0.lock().complete_copy().map(|copy| copy.storage_keys.contains(storage_key))
+    }
+
     /// Does the same as [`ListEntries::read`], but only forwards.
     pub fn list(
         &self,

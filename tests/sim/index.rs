@@ -214,7 +214,7 @@ pub fn inexact(stage: &Stage, damaged: Option<usize>) -> Option<String> {
     let is_exact = |node: usize| {
         let storage = &*stage.cluster.hosts[node].storage;
         let records = Batch { writes: content(storage, &lost::all_records()) };
-        let mut expected = index::changes(&MemoryStorage::default(), &map.modes, &records).writes;
+        let mut expected = index::changes(&MemoryStorage::default(), &|_| None, &map.modes, &records).writes;
         expected.sort_by(|a, b| a.key().cmp(b.key()));
         let spans = ids.iter().map(|id| index::span(*id));
         let entries =

@@ -43,7 +43,7 @@ impl Writer {
         batch.writes.iter().find_map(|write| schema::split_range(write.key()))?;
         let has_indexes = |modes: &&Arc<Modes>| !modes.indexes.is_empty() || !modes.histories.logs.is_empty();
         let modes = Some(&self.copies.lock().map().modes).filter(has_indexes)?.clone();
-        Some(index::changes(&*self.storage, &modes, batch))
+        Some(index::changes(&*self.storage, &|entry| self.unfiled.has(entry), &modes, batch))
     }
 
     /// Marks the indexes as complete whose keyspace comes with the map `next`, and has no records here. All its records will get their

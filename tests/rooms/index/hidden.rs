@@ -103,7 +103,9 @@ impl Node {
 
     /// Writes as the commit thread does.
     fn write(&self, mut batch: Batch) -> Result<(), StorageError> {
-        batch.writes.extend(index::changes(&self.storage, &self.map.modes, &batch).writes);
+        batch.writes.extend(
+            index::changes(&self.storage, &|entry| self.entries.has(entry), &self.map.modes, &batch).writes,
+        );
         self.entries.writing(&batch, || self.storage.write(&batch))
     }
 
@@ -240,6 +242,23 @@ fn a_listing_reads_no_entry_from_the_disk_unless_there_are_too_many() {
     (many / 2..many).for_each(|number| node.set(2, &long_name(number), State::Filed));
     node.entries.load(&node.storage);
     assert_eq!(node.entries.count(), Some(many / 2));
+}
+
+#[test]
+fn a_write_reads_the_old_record_only_if_the_entries_are_not_in_memory() {
+    let node = Node::with_history();
+    let storage_key = node.storage_key(1, "a");
+    let mut garble = Batch::new();
+    garble.put(storage_key.clone(), b"no record".to_vec());
+    node.storage.write(&garble).unwrap();
+    let mut purge = Batch::new();
+    purge.delete(storage_key);
+    let deletes = || {
+        index::changes(&node.storage, &|entry| node.entries.has(entry), &node.map.modes, &purge).writes.len()
+    };
+    assert_eq!(deletes(), 1, "a record that can't be read may have an entry");
+    node.entries.load(&node.storage);
+    assert_eq!(deletes(), 0);
 }
 
 #[test]

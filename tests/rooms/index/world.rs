@@ -95,7 +95,7 @@ impl World {
 
     /// Writes as the commit thread does.
     pub fn write(&self, node: usize, mut batch: Batch) {
-        batch.writes.extend(index::changes(&self.nodes[node], &self.map.modes, &batch).writes);
+        batch.writes.extend(index::changes(&self.nodes[node], &|_| None, &self.map.modes, &batch).writes);
         self.nodes[node].write(&batch).expect("written");
     }
 
