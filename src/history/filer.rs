@@ -22,7 +22,8 @@ use crate::ring::partition::Partitions;
 use crate::types::key::Key;
 use crate::types::limits::{
     FILER_ACTIVE_BYTES, FILER_GATHER, FILER_OWN_KEYS, FILER_PAUSE, FILER_PAUSE_MAX, FILER_QUEUE_BYTES,
-    FILER_READ_BYTES, FILER_WAITERS, FILER_WIDTH, HISTORY_PAGE_BYTES, OUTBOX_BYTES, OUTBOX_ENTRY_BYTES,
+    FILER_READ_BYTES, FILER_WAITERS, FILER_WIDTH, FILERS_AT_FULL_SIZE, HISTORY_PAGE_BYTES, OUTBOX_BYTES,
+    OUTBOX_ENTRY_BYTES,
 };
 use crate::types::log_position::{PageId, VolumeNumber};
 use crate::types::time::{Mono, WallMs};
@@ -114,6 +115,8 @@ enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Filer {
     limits: Limits,
+    /// Its part of the memory for reads.
+    read_bytes: usize,
     phase: Phase,
     /// The last page that is known to be written.
     known: Option<PageId>,
@@ -144,6 +147,7 @@ impl Filer {
     pub fn new(keyspace: String, partitions: Partitions, limits: Limits) -> Filer {
         Filer {
             limits,
+            read_bytes: limits.read_bytes,
             phase: Phase::Paused(Mono(0)),
             known: None,
             newest_volume: VolumeNumber::default(),
@@ -156,6 +160,18 @@ impl Filer {
             pause: limits.pause,
             waiters: Waiters::default(),
         }
+    }
+
+    /// Limits further keys and reads to this filer's part of the node's memory. It counts among the busy filers itself.
+    pub fn share_memory(&mut self, busy_filers: usize) {
+        let parts = busy_filers.div_ceil(FILERS_AT_FULL_SIZE).max(1);
+        let Room { waiting_bytes, active_bytes, own_keys } = self.limits.room;
+        self.read_bytes = self.limits.read_bytes.div_ceil(parts);
+        self.lanes.set_room(Room {
+            waiting_bytes: waiting_bytes / parts,
+            active_bytes: active_bytes / parts,
+            own_keys: own_keys.div_ceil(parts),
+        });
     }
 
     pub fn alarm(&self) -> Option<Mono> {
@@ -271,12 +287,12 @@ impl Filer {
     }
 
     fn call_keys(&mut self, effects: &mut Vec<Effect>) {
-        let Limits { read_bytes, width, .. } = self.limits;
-        if matches!(self.phase, Phase::Paused(_) | Phase::Searching) || self.gathered_bytes >= read_bytes {
+        if matches!(self.phase, Phase::Paused(_) | Phase::Searching) || self.gathered_bytes >= self.read_bytes
+        {
             return;
         }
         // With less than four, one slow partition could take all calls.
-        let width = (read_bytes / self.usual_bytes.max(1)).max(4).min(width);
+        let width = (self.read_bytes / self.usual_bytes.max(1)).max(4).min(self.limits.width);
         while let Some(key) = self.lanes.begin_call(width) {
             self.waiters.begin_read(&key);
             effects.push(match self.untrimmed.get(&key) {

@@ -93,6 +93,11 @@ impl Lanes {
         }
     }
 
+    /// The keys that it has stay, even if they don't fit.
+    pub fn set_room(&mut self, room: Room) {
+        self.room = room;
+    }
+
     /// Sees to it that a call for the key begins later. Returns false if there is no room. An urgent key has twice the room, so that a
     /// flood of reports does not shut a drain out.
     pub fn report(&mut self, key: Key, is_urgent: bool) -> bool {

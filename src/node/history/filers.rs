@@ -146,16 +146,20 @@ impl History {
         let mut last_waiter = WaiterId(0);
         let mut trouble = Trouble::default();
         let mut effects = Vec::new();
+        let mut busy = None;
         loop {
             let alarm = machine.alarm();
+            let is_idle = alarm.is_none() && calls.is_empty();
+            if is_idle {
+                busy = None;
+            }
             let wait = alarm.map(|at| Duration::from_micros(at.micros_since(clock.mono())));
             let event = tokio::select! {
                 biased;
                 Ok(()) = maps.changed() => {
                     let map = maps.borrow_and_update().clone();
                     let Some(log) = open_log(&map, id) else { return };
-                    let is_idle = alarm.is_none() && calls.is_empty() && inbox.is_empty();
-                    if is_idle && !self.is_usual_filer(&map, log, shard) {
+                    if is_idle && inbox.is_empty() && !self.is_usual_filer(&map, log, shard) {
                         return;
                     }
                     Event::Volume(map.modes.histories.newest_volume)
@@ -180,6 +184,7 @@ impl History {
                 () = async { sleep(wait.unwrap_or_default()).await }, if wait.is_some() => Event::Alarm,
                 else => return,
             };
+            machine.share_memory(Arc::strong_count(busy.get_or_insert_with(|| self.busy_filers.clone())) - 1);
             machine.step(clock.mono(), event, &mut effects);
             for effect in effects.drain(..) {
                 match effect {

@@ -38,6 +38,8 @@ pub struct History {
     pub coordinator: Arc<Coordinator>,
     pub consensus: Arc<Consensus>,
     orders: Orders,
+    /// Each filer that has work holds a clone. So its count says among how many the memory is shared.
+    busy_filers: Arc<()>,
     page_cache: Mutex<PageCache>,
 }
 
@@ -47,6 +49,7 @@ impl History {
             consensus: coordinator.consensus.clone(),
             coordinator,
             orders: Orders::default(),
+            busy_filers: Arc::default(),
             page_cache: Mutex::default(),
         })
     }

@@ -29,3 +29,5 @@ pub const FILER_KEY_BYTES: usize = 128;
 pub const FILER_OWN_KEYS: usize = 8;
 /// The most callers that wait until a filer has filed their keys.
 pub const FILER_WAITERS: usize = 256;
+/// So many busy filers of a node get all the memory above. More of them share as much, down to a few keys each.
+pub const FILERS_AT_FULL_SIZE: usize = 8;

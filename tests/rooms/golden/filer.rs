@@ -123,6 +123,10 @@ impl Scripted for ScriptedFiler {
             ["when"] => {
                 return vec![self.0.alarm().map_or("no alarm".into(), |at| format!("alarm at {}", at.0))];
             }
+            ["busy", filers] => {
+                self.0.share_memory(filers.parse().expect("a number"));
+                Event::Alarm
+            }
             ["volume", number] => Event::Volume(VolumeNumber(number.parse().expect("a number"))),
             ["report", names @ ..] => Event::Reported(keys(names)),
             ["await", id, names @ ..] => {
