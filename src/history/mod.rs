@@ -54,4 +54,5 @@ pub mod page;
 pub mod ranges;
 pub mod rotation;
 pub mod search;
+pub mod trouble;
 pub mod waiters;

@@ -17,6 +17,7 @@ use super::History;
 use super::orders::{Order, WAITING_ORDERS};
 use crate::history::filer::{Effect, Event, Filer, Limits};
 use crate::history::search::Goal;
+use crate::history::trouble::Trouble;
 use crate::history::waiters::WaiterId;
 use crate::machine::Machine as _;
 use crate::net::transport::BoxFuture;
@@ -25,12 +26,8 @@ use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Failure;
 use crate::types::ids::LogId;
-use crate::types::limits::{FAILURES_LAST, TIMEOUT_DEFAULT};
+use crate::types::limits::{FILER_SEARCH_TIMEOUT, TIMEOUT_DEFAULT};
 use crate::types::log_position::Shard;
-use crate::types::time::Mono;
-
-/// A search reads up to some dozens of pages, one after the other.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The end of a call: what the machine hears, and what the log may tell.
 type Outcome = (Event, Option<Failure>);
@@ -44,24 +41,6 @@ fn outcome<T>(result: Result<T, Failure>, event: impl FnOnce(Option<T>) -> Event
 
 fn open_log(map: &ClusterMap, id: LogId) -> Option<&Log> {
     map.modes.histories.logs.get(&id).filter(|log| !log.is_closed())
-}
-
-/// The failures of one filer. A few are usual, for example until all nodes know a new volume.
-#[derive(Default)]
-struct Trouble {
-    /// The first and the last of a series.
-    series: Option<(Mono, Mono)>,
-    log_pace: LogPace,
-}
-
-impl Trouble {
-    /// Notes a failure.
-    fn is_worth_a_line(&mut self, now: Mono) -> bool {
-        let series = self.series.filter(|(_, last)| now < *last + SEARCH_TIMEOUT);
-        let first = series.map_or(now, |(first, _)| first);
-        self.series = Some((first, now));
-        now >= first + FAILURES_LAST && self.log_pace.is_due(now)
-    }
 }
 
 /// The filers that run. They end when this is dropped.
@@ -145,6 +124,7 @@ impl History {
         let mut waiters = BTreeMap::<WaiterId, oneshot::Sender<bool>>::new();
         let mut last_waiter = WaiterId(0);
         let mut trouble = Trouble::default();
+        let mut pace = LogPace::default();
         let mut effects = Vec::new();
         let mut busy = None;
         loop {
@@ -175,7 +155,8 @@ impl History {
                 Some(ended) = calls.next() => {
                     let (event, failure): Outcome = ended;
                     if let Some(failure) = failure
-                        && trouble.is_worth_a_line(clock.mono())
+                        && trouble.lasts(clock.mono())
+                        && pace.is_due(clock.mono())
                     {
                         tracing::warn!(log = %id, %shard, problem = failure.problem(), "a history can't file some changes now");
                     }
@@ -203,7 +184,7 @@ impl History {
         match effect {
             Effect::FindEnd(known) => Box::pin(async move {
                 outcome(
-                    self.find_page_from(log, shard, known, Goal::End, now + SEARCH_TIMEOUT).await,
+                    self.find_page_from(log, shard, known, Goal::End, now + FILER_SEARCH_TIMEOUT).await,
                     Event::Found,
                 )
             }),

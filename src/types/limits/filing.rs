@@ -15,6 +15,8 @@ pub const REPORT_KEYS: usize = 1_024;
 pub const FILER_PAUSE: Duration = Duration::from_millis(100);
 /// That pause doubles up to this while pages keep failing, because their keys are read again each time.
 pub const FILER_PAUSE_MAX: Duration = Duration::from_millis(1_600);
+/// The search for the end of a shard reads up to some dozens of pages, one after the other.
+pub const FILER_SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most keys that a filer reads or trims at a time.
 pub const FILER_WIDTH: usize = 256;
 /// The memory for changes that wait for a page. The reads in progress get as much, judged by the sizes of the last ones.
