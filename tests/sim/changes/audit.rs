@@ -54,7 +54,7 @@ pub async fn scan(channel: Channel, keyspace: &str) -> Result<Rows, Status> {
 
 /// A consumer of all shards of one log.
 #[derive(Clone)]
-struct Consumer {
+pub(super) struct Consumer {
     info: HistoryInfo,
     open_ms: u64,
     /// For each shard, what it has read and where it goes on.
@@ -63,7 +63,7 @@ struct Consumer {
 
 impl Consumer {
     /// Fails unless the newest history of the keyspace is open.
-    async fn begin(channel: Channel, keyspace: &str) -> Result<Consumer, Status> {
+    pub(super) async fn begin(channel: Channel, keyspace: &str) -> Result<Consumer, Status> {
         let shards = Some(proto::HistoryShards { keyspace: keyspace.into(), ..Default::default() });
         let request = proto::SeekHistoryRequest { shards, start: None, timeout_ms: TIMEOUT_MS };
         let found = HistoriesClient::new(channel).seek_history(request).await?.into_inner();
@@ -84,7 +84,7 @@ impl Consumer {
     }
 
     /// Reads each shard to its end. After an error it goes on where it was.
-    async fn read(&mut self, channel: Channel, limit: u32) -> Result<(), Status> {
+    pub(super) async fn read(&mut self, channel: Channel, limit: u32) -> Result<(), Status> {
         let reads = self.shards.iter_mut().map(|(changes, next)| {
             let mut client = HistoriesClient::new(channel.clone());
             async move {
@@ -108,7 +108,7 @@ impl Consumer {
         futures_util::future::try_join_all(reads).await.map(drop)
     }
 
-    fn changes(&self) -> Vec<HistoryChange> {
+    pub(super) fn changes(&self) -> Vec<HistoryChange> {
         self.shards.iter().flat_map(|(changes, _)| changes.clone()).collect()
     }
 }

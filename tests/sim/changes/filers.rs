@@ -1,5 +1,9 @@
 //! How soon changes are filed, in simulated time.
 
+use quoral::types::limits::HINT_PAUSE;
+use quoral::types::time::millis;
+
+use super::audit::Consumer;
 use super::checker::Write;
 use super::run::write_of;
 use super::scripts::stage_with_history;
@@ -7,11 +11,15 @@ use crate::cas::client::KEYSPACE;
 use crate::cas::history::{Action, Request};
 use crate::cas::run::Totals;
 use crate::cas::stage::Stage;
+use crate::clock::now_ms;
 use crate::cluster::Cluster;
+use crate::index::channel;
 use crate::transactions::stored::registers;
 
 /// Enough for each shard to get some.
 const KEYS: usize = 16;
+/// Without a fault, a change is readable this long after its write began.
+const AT_ONCE_MS: u64 = 300;
 
 fn put_all(stage: &mut Stage, node: usize, keys: impl IntoIterator<Item = String>) {
     let client = stage.client.clone();
@@ -41,11 +49,30 @@ fn assert_trimmed_before(stage: &mut Stage, until_ms: u64) {
     }
 }
 
+/// Writes through a node, while a consumer waits at the end of the history there. It does not drain. Returns the time of the writes.
+fn put_and_read_at_once(stage: &mut Stage, node: usize, prefix: &str) -> u64 {
+    let mut consumer = stage.operator.run(&mut stage.cluster, async move {
+        let mut consumer = Consumer::begin(channel(node), KEYSPACE).await.expect("the history is open");
+        consumer.read(channel(node), 0).await.expect("there is no fault");
+        consumer
+    });
+    let written_ms = stage.cluster.now_ms();
+    put_all(stage, node, keys(prefix));
+    stage.operator.run(&mut stage.cluster, async move {
+        let all = consumer.changes().len() + KEYS;
+        let channel = channel(node);
+        while consumer.changes().len() < all {
+            consumer.read(channel.clone(), 0).await.expect("there is no fault");
+            assert!(now_ms() <= written_ms + AT_ONCE_MS, "a change is not readable in time");
+        }
+    });
+    written_ms
+}
+
 fn lose_a_filer(is_silent: bool) {
     let (mut stage, audit) = stage_with_history(3);
-    put_all(&mut stage, 1, keys("calm"));
-    let written_ms = stage.cluster.now_ms();
-    assert_trimmed_before(&mut stage, written_ms + 300);
+    let written_ms = put_and_read_at_once(&mut stage, 1, "calm");
+    assert_trimmed_before(&mut stage, written_ms + AT_ONCE_MS);
 
     let map = stage.cluster.newest_map();
     let keyspace = map.keyspace(KEYSPACE).expect("it exists");
@@ -62,9 +89,9 @@ fn lose_a_filer(is_silent: bool) {
     stage.cluster.heal();
     stage.wait_out(Stage::unconnected).expect("the node starts");
     stage.wait_out(Stage::unequal).expect("it catches up");
-    put_all(&mut stage, filer, keys("back"));
-    let written_ms = stage.cluster.now_ms();
-    assert_trimmed_before(&mut stage, written_ms + 5_000);
+    let written_ms = put_and_read_at_once(&mut stage, filer, "back");
+    // After its restart it declines each coordinator's first quick votes, so it gets some trims only as hints.
+    assert_trimmed_before(&mut stage, written_ms + AT_ONCE_MS + millis(HINT_PAUSE));
 
     let writes: Vec<Write> = stage.client.history.borrow().operations.iter().filter_map(write_of).collect();
     let logged =
