@@ -420,7 +420,7 @@ impl Node {
         node.tasks.spawn("report", report);
         node.tasks.spawn("census", census.run());
         if config.node.durability == Durability::Interval {
-            node.tasks.spawn("sync", sync_at_intervals(core.committer));
+            node.tasks.spawn("sync", sync_at_intervals(core.committer, core.env.commit));
         }
         Ok(node)
     }

@@ -487,3 +487,16 @@ fn one_full_disk_stops_nothing_and_three_stop_only_new_values() {
         stage.write(c, request(Put(300)).when(Condition::Absent));
     });
 }
+
+/// A real thread would end its sync at any moment of the simulation.
+#[test]
+fn a_seed_decides_everything_also_with_syncs_at_intervals() {
+    apart!();
+    let play = || {
+        let mut stage = Stage::new(Setup { durability: Durability::Interval, ..setup(1, 5, 3) });
+        let readings_before = crate::clock::readings();
+        let answers = Vec::from_iter((0..20).map(|number| stage.ask(number % 5, Request::new(KEY, Put(1)))));
+        format!("{answers:?}, with {} readings of clocks", crate::clock::readings() - readings_before)
+    };
+    assert_eq!(play(), play());
+}
