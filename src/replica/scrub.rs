@@ -18,6 +18,8 @@ use super::{lost, stored};
 use crate::storage::schema;
 use crate::storage::span::Span;
 use crate::storage::{Batch, Storage, StorageError};
+use crate::types::ids::{KeyspaceId, LogId};
+use crate::types::key::Key;
 use crate::types::limits::{SCRUB_BYTES, SCRUB_ENTRIES};
 use crate::types::time::WallMs;
 
@@ -66,6 +68,8 @@ pub struct ScrubStep {
     pub others: Vec<(Vec<u8>, String)>,
     /// The error of the engine, if it could not read its own files.
     pub unreadable: Option<String>,
+    /// The records with an outbox. Once its log has left the cluster map, nothing else finds one.
+    pub outboxes: Vec<(LogId, KeyspaceId, Key)>,
 }
 
 /// The position at which the files are checked, and no key is read yet.
@@ -131,9 +135,17 @@ fn read_entries(storage: &dyn Storage, from: &[u8]) -> Result<ScrubStep, Storage
 
 fn check_entry(key: &[u8], value: &[u8], done: &mut ScrubStep) {
     match key.first() {
-        Some(&schema::RECORD_TAG) if stored::decode(key, value).is_err() => {
-            done.damaged.push(key.to_vec());
-        }
+        Some(&schema::RECORD_TAG) => match stored::decode(key, value) {
+            Ok(stored) => {
+                if let Ok(version) = stored.record.cas()
+                    && let Some(outbox) = &version.register.outbox
+                    && let Some((_, keyspace, key)) = schema::split_record_key(key)
+                {
+                    done.outboxes.push((outbox.log, keyspace, key));
+                }
+            }
+            Err(_) => done.damaged.push(key.to_vec()),
+        },
         Some(
             &(schema::HINT_TAG
             | schema::REQUEST_TAG
@@ -174,8 +186,7 @@ mod tests {
     use super::*;
     use crate::storage::memory::MemoryStorage;
     use crate::storage::samples::torn;
-    use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
-    use crate::types::key::Key;
+    use crate::types::ids::{NodeId, PartitionId};
     use crate::version::codec;
     use crate::version::hlc::Stamp;
     use crate::version::record::{LwwVersion, Payload, Record};

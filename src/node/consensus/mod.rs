@@ -7,7 +7,7 @@
 //! - [`driver`] runs the coordinator's machine for one such key.
 //! - [`acceptor`] is this node's part as a replica.
 //! - [`backups`] notes its votes for commits while a backup runs, and pauses transactions.
-//! - [`unfiled`] notes the written keys whose changes must go into a history.
+//! - [`unfiled`] notes the written keys whose changes must go into a history, and [`discards`] drops those of one that has ended.
 //! - [`fence`] raises the low-water marks of several nodes.
 //!
 //! # The way of a conditional write
@@ -25,6 +25,7 @@
 pub mod acceptor;
 pub mod answers;
 pub mod backups;
+pub mod discards;
 pub mod dispatch;
 pub mod driver;
 pub mod fence;

@@ -36,8 +36,6 @@ const LOOK_PAUSE: Duration = Duration::from_millis(5);
 const FILED_WITHIN: Duration = Duration::from_secs(1);
 /// A look ends when the records that it has read have this many bytes.
 const LOOK_BYTES: usize = 16 * SWEEP_BYTES;
-/// How many outboxes of closed logs are thrown away at a time.
-const DISCARDS_AT_ONCE: usize = 64;
 
 struct Lingering {
     log: LogId,
@@ -145,20 +143,19 @@ impl History {
         let deadline = node.clock.mono() + FILED_WITHIN;
         let open = map.modes.histories.open_log(keyspace);
         let mut by_shard: BTreeMap<Shard, Vec<Lingering>> = BTreeMap::new();
-        let mut closed = Vec::new();
+        let mut others = Vec::new();
         for one in found {
             match open {
                 Some((id, log)) if id == one.log => {
                     by_shard.entry(log.shard_of(map.partitions, one.partition)).or_default().push(one);
                 }
-                // This map does not know the log yet.
-                _ if one.log.0 > map.version.0 => {}
-                _ => closed.push(one),
+                _ => others.push((one.log, keyspace, one.key)),
             }
         }
         let filings =
             by_shard.into_iter().map(|(shard, all)| self.file_lingering(shard, all, is_backlog, deadline));
-        let (oldest, ()) = tokio::join!(join_all(filings), self.discard_all(keyspace, &closed, deadline));
+        let (oldest, ()) =
+            tokio::join!(join_all(filings), self.consensus.discard_outboxes(&others, deadline));
         walk.oldest = oldest.into_iter().flatten().chain(walk.oldest).min();
         walk.after = last;
         if walk.after.is_none() {
@@ -178,15 +175,6 @@ impl History {
         let keys = all.into_iter().map(|one| one.key).collect();
         let filed = self.file(log, shard, keys, deadline).await;
         (filed.is_err() || is_backlog).then_some(since)
-    }
-
-    /// What fails, or has no time left, is found again by the next pass.
-    async fn discard_all(self: &Arc<Self>, keyspace: KeyspaceId, closed: &[Lingering], deadline: Mono) {
-        for some in closed.chunks(DISCARDS_AT_ONCE) {
-            if self.coordinator.clock.mono() < deadline {
-                join_all(some.iter().map(|one| self.discard(one.log, keyspace, &one.key, deadline))).await;
-            }
-        }
     }
 }
 

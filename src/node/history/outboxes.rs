@@ -3,7 +3,7 @@
 use super::History;
 use crate::ring::route::Route;
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::{KeyspaceId, LogId};
+use crate::types::ids::LogId;
 use crate::types::key::Key;
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
@@ -40,23 +40,6 @@ impl History {
         deadline: Mono,
     ) -> Result<Vec<Change>, Failure> {
         self.trim(&self.route_of_logged(log, key)?, key, Trim { log, up_to }, deadline).await
-    }
-
-    /// Throws the outbox of a closed log away. It does nothing unless the map of this node shows that the log is closed.
-    pub async fn discard(
-        &self,
-        log: LogId,
-        keyspace: KeyspaceId,
-        key: &Key,
-        deadline: Mono,
-    ) -> Result<(), Failure> {
-        let map = self.consensus.maps.current();
-        let is_open = map.modes.histories.open_log(keyspace).is_some_and(|(open, _)| open == log);
-        if is_open || map.version.0 < log.0 {
-            return Ok(());
-        }
-        let Some(route) = Route::of_key(map, keyspace, key.partition_key()) else { return Ok(()) };
-        self.trim(&route, key, Trim { log, up_to: Stamp(u64::MAX) }, deadline).await.map(drop)
     }
 
     async fn trim(

@@ -62,7 +62,7 @@ pub struct ScrubParts {
     pub committer: Committer,
     /// The other nodes.
     pub links: Arc<Links>,
-    /// Sets the fence before a record of a `cas` keyspace is healed.
+    /// Sets the fence before a record of a `cas` keyspace is healed, and throws away the outboxes of ended histories.
     pub consensus: Arc<Consensus>,
     /// Whether clients are served.
     pub admission: Arc<Admission>,
@@ -240,6 +240,8 @@ impl Scrubber {
                     self.files_covered.store(damaged_files(&self.parts.committer), Ordering::Relaxed);
                 }
                 self.note(&done);
+                let deadline = self.parts.clock.mono() + ANSWER_WITHIN;
+                self.parts.consensus.discard_outboxes(&done.outboxes, deadline).await;
                 let is_busy = self.parts.admission.is_busy();
                 // A pass reads the files, and then the keys and values, which are not compressed.
                 let file_bytes = self.parts.committer.storage().disk_bytes();

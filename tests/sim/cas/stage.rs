@@ -163,7 +163,7 @@ impl Stage {
         homes.iter().filter_map(|home| self.cluster.hosts.iter().position(|host| host.id == *home)).collect()
     }
 
-    fn storage_key(&self, key: &str) -> Vec<u8> {
+    pub fn storage_key(&self, key: &str) -> Vec<u8> {
         let map = &self.cluster.first_map;
         let keyspace = map.keyspace(KEYSPACE).expect("it is in the first map");
         let partition = map.partitions.of(Position::of(KEYSPACE, key.as_bytes()));

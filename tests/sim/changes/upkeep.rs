@@ -2,14 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::history::rotation;
+use quoral::replica::stored;
 use quoral::ring::histories::LogState;
-use quoral::storage::{Storage as _, schema};
+use quoral::storage::{Batch, Storage as _, schema};
+use quoral::types::ids::LogId;
 use quoral::types::log_position::VolumeNumber;
 use quoral::types::policy::volume_name;
+use quoral::types::time::WallMs;
+use quoral::version::cas::outbox::{Entry, Image, Origin, Outbox};
+use quoral::version::cas::version::CasVersion;
+use quoral::version::codec::encode_record;
+use quoral::version::record::Record;
 
 use super::audit::{Audit, switch, unfiled};
 use crate::cas::client::KEYSPACE;
@@ -67,6 +75,34 @@ fn a_log_opens_only_when_no_replica_hides_an_undecided_write() {
         map.modes.histories.earliest(log) >= Some(hidden),
         "the write has no entry, so it is before the window"
     );
+}
+
+#[test]
+fn the_scrub_throws_an_outbox_away_whose_log_has_left_the_map() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    put(&mut stage, 0, "key", 1);
+    stage.wait_out(Stage::unequal).expect("all replicas get the write");
+    let record = stage.record(0, "key").expect("it is written");
+    let mut version = CasVersion::clone(record.cas().expect("it has the policy of its keyspace"));
+    let entry = Entry { stamp: record.stamp(), wall: WallMs(1), origin: Origin::Client, old: Image::ABSENT };
+    version.register.outbox = Some(Arc::new(Outbox { log: LogId(1), entries: vec![entry] }));
+    let storage_key = stage.storage_key("key");
+    let value = stored::encode(&storage_key, None, &encode_record(&Record::Cas(Arc::new(version))));
+    let mut left = Batch::new();
+    left.put(storage_key, value);
+    for node in 0..3 {
+        stage.cluster.crash(node, Cluster::LOSES_ALL, false);
+        stage.cluster.hosts[node].storage.write(&left).expect("memory has room");
+    }
+    stage.cluster.heal();
+    stage.wait_out(Stage::unconnected).expect("the nodes start");
+    let scrubbed = stage.wait_out(|stage| {
+        stage.service(0).workers.scrubber.begin().expect("the scrub is not switched off");
+        unfiled(stage, KEYSPACE)
+    });
+    scrubbed.expect("the outbox goes");
+    assert_eq!(stage.record(0, "key").map(|kept| kept.stamp()), Some(record.stamp()));
 }
 
 /// The number of keys that a node stores, by their first byte. The log of the Merkle trees has a bound of its own.
