@@ -133,7 +133,12 @@ impl Catalog {
             && let Some((name, manifest)) = manifests.next().await
         {
             match manifest {
-                Ok(manifest) => conclusive += u32::from(selection.offer_later(name, manifest, only, at)),
+                Ok(manifest) => {
+                    // It may have been made while the clocks were ahead.
+                    let is_overtaken =
+                        self.names.iter().any(|other| other.number > name.number && other.ended < name.ended);
+                    conclusive += u32::from(selection.offer_later(name, manifest, only, at) && !is_overtaken);
+                }
                 Err(error) if error.is_damage() => {
                     observer.note(&format!("restore: a later backup is not used: {error}"))
                 }
@@ -261,7 +266,7 @@ impl Selection {
         let is_conclusive = has_all && !manifest.keyspaces.iter().any(lags);
         let covers = |saved: &Saved| saved.changes.as_ref().is_some_and(|changes| changes.covers(at));
         let (covering, others): (Vec<_>, Vec<_>) = manifest.keyspaces.into_iter().partition(covers);
-        if covering.iter().all(|saved| self.exact.contains_key(&saved.name)) {
+        if covering.iter().all(|saved| self.is_covered(saved)) {
             return is_conclusive;
         }
         if self.cluster.is_none() {
@@ -276,6 +281,13 @@ impl Selection {
         self.left_out.retain(|name| !self.exact.contains_key(name));
         self.too_new.retain(|name| !self.exact.contains_key(name));
         is_conclusive
+    }
+
+    /// Whether a keyspace has changes that cover the time, and this later backup of it does not show that their dates are wrong.
+    fn is_covered(&self, later: &Saved) -> bool {
+        let steps = later.changes.as_ref().map_or(&[][..], |changes| &changes.clock_steps);
+        let chosen = self.keyspaces.get(&later.name).and_then(|(_, saved)| saved.changes.as_ref());
+        self.exact.contains_key(&later.name) && chosen.is_some_and(|chosen| !chosen.were_dated_ahead(steps))
     }
 
     fn take(&mut self, number: u32, keyspaces: Vec<Saved>) {

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::catalog::Selection;
 use super::chain::{Chain, Checked};
-use super::error::BackupError;
+use super::error::{BackupError, BackupErrorKind};
 use super::last_events::{KeyHash, LastEvents, key_hash};
-use super::manifest::Moment;
 use super::observer::Observer;
 use super::segment::Event;
 use super::store::Store;
+use crate::history::dating::Dating;
+use crate::types::limits::CLOCK_SKEW_MAX;
 use crate::types::time::WallMs;
 use crate::version::codec::decode_record;
 use crate::version::hlc::Stamp;
@@ -37,26 +38,36 @@ impl Cut {
         at: WallMs,
         observer: &dyn Observer,
     ) -> Result<BTreeMap<String, Cut>, BackupError> {
-        let mut moment = Moment::at(at);
-        let mut cuts = BTreeMap::new();
+        let mut exact = Vec::new();
         for (name, (_, saved)) in &selection.keyspaces {
-            let Some(changes) = &saved.changes else { continue };
-            if !selection.exact.contains_key(name) {
-                continue;
+            if let (Some(changes), Some(manifest)) = (&saved.changes, selection.exact.get(name)) {
+                exact.push((saved, changes, manifest.ended));
             }
+        }
+        let Some(ended) = exact.iter().map(|(_, _, ended)| *ended).max() else { return Ok(BTreeMap::new()) };
+        let all_steps = exact.iter().map(|(_, changes, _)| &changes.clock_steps[..]);
+        let steps = all_steps.max_by_key(|steps| steps.last().map(|step| step.stamp)).unwrap_or_default();
+        let mut dating = Dating::new(at, steps, CLOCK_SKEW_MAX);
+        let mut least = Stamp::default();
+        let mut cuts = BTreeMap::new();
+        for (saved, changes, _) in exact {
             let chain = Chain::list(store, &changes.chain).await?;
             let files = chain.check(&changes.tip, saved.settings.conflicts, observer).await?;
-            moment.include(changes.after.ms, changes.after.stamp);
-            let include = |event: &Event<'_>| {
+            least = least.max(changes.after.stamp);
+            let see = |event: &Event<'_>| {
                 if let Some(changed_at) = event.changed_at {
-                    moment.include(changed_at, stamp_of(event));
+                    dating.see(changed_at, stamp_of(event));
                 }
             };
-            chain.visit(files.iter().map(|file| file.name), include).await?;
-            cuts.insert(name.clone(), Cut { chain, files, stamp: changes.until.stamp });
+            chain.visit(files.iter().map(|file| file.name), see).await?;
+            cuts.insert(saved.name.clone(), Cut { chain, files, stamp: changes.until.stamp });
         }
+        let stamp = dating.cut(ended).map_err(|doubt| BackupError {
+            kind: BackupErrorKind::NoBackup,
+            message: format!("--at: is {}, but {doubt}", at.utc()),
+        })?;
         for cut in cuts.values_mut() {
-            cut.stamp = cut.stamp.min(moment.stamp);
+            cut.stamp = cut.stamp.min(stamp.max(least));
         }
         Ok(cuts)
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
 use crate::dynamodb::table::Table;
 use crate::history::cut::stamp_at;
+use crate::ring::clock_steps::ClockStep;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
 use crate::types::limits::{ACCESS_BYTES, N_MAX, NAME_BYTES};
@@ -119,6 +120,9 @@ pub struct SavedChanges {
     /// It has each change between these two. They are equal if the backup could save none, and the next one then begins there.
     pub after: Moment,
     pub until: Moment,
+    /// The jumps of the cluster's time. A restore needs them to compare the dates of changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clock_steps: Vec<ClockStep>,
     pub chain: ChainName,
     pub tip: Tip,
 }
@@ -148,6 +152,12 @@ impl SavedChanges {
     /// The first and the last time that it can restore.
     pub fn range(&self) -> Option<(WallMs, WallMs)> {
         (self.after.ms < self.until.ms).then_some((self.after.ms, self.until.ms))
+    }
+
+    /// Whether the clocks were set back behind the end of these changes since they were saved. `steps` are those of a later backup.
+    pub fn were_dated_ahead(&self, steps: &[ClockStep]) -> bool {
+        let known = self.clock_steps.last().map(|step| step.stamp);
+        steps.iter().any(|step| Some(step.stamp) > known && step.is_back() && step.to < self.until.ms)
     }
 
     pub fn covers(&self, at: WallMs) -> bool {

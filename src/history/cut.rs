@@ -13,7 +13,6 @@
 //! Caveat: a transaction that was undecided during step 3 may still commit with a stamp up to the cut. The restore has none of it.
 //! So nothing may count that was scanned after step 3 began, or that is behind the places which it has found.
 
-use crate::types::limits::CLOCK_SKEW_MAX;
 use crate::types::time::WallMs;
 use crate::version::cas::outbox::{Change, Image};
 use crate::version::hlc::Stamp;
@@ -23,15 +22,6 @@ use crate::version::hlc::Stamp;
 pub fn stamp_at(at: WallMs, reached: Stamp) -> Stamp {
     let next_millisecond = Stamp::at(WallMs(at.0.saturating_add(1)));
     Stamp(next_millisecond.0 - 1).max(reached)
-}
-
-/// Whether a wrong clock makes a restore to some time unsafe. Take a shard's first page with a change after that time: `next` is
-/// the latest wall time in it. If `next` lies in the future, a clock was ahead. Then nobody can tell whether that change and all
-/// later ones were made before the wanted time or after it.
-///
-/// Caveat: the fault no longer shows once `now` has caught up with the wrong time.
-pub fn is_in_doubt(next: WallMs, now: WallMs) -> bool {
-    u128::from(next.0.saturating_sub(now.0)) > CLOCK_SKEW_MAX.as_millis()
 }
 
 /// Whether the key may have had this image at the cut. That of a key without a record never needs to be stored.

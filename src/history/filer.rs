@@ -18,6 +18,7 @@ use super::page::Page;
 use super::search::Place;
 use super::waiters::{WaiterId, Waiters};
 use crate::machine::Machine;
+use crate::ring::clock_steps::ClockStep;
 use crate::ring::partition::Partitions;
 use crate::types::key::Key;
 use crate::types::limits::{
@@ -91,13 +92,14 @@ struct End {
     last: Option<PageId>,
     next: PageId,
     greatest_stamp: Stamp,
+    era: Stamp,
     greatest_wall: WallMs,
 }
 
 impl End {
     fn after(id: PageId, page: &Page) -> End {
-        let Page { greatest_stamp, greatest_wall, .. } = *page;
-        End { last: Some(id), next: page.next(id), greatest_stamp, greatest_wall }
+        let Page { greatest_stamp, era, greatest_wall, .. } = *page;
+        End { last: Some(id), next: page.next(id), greatest_stamp, era, greatest_wall }
     }
 }
 
@@ -121,6 +123,7 @@ pub struct Filer {
     /// The last page that is known to be written.
     known: Option<PageId>,
     newest_volume: VolumeNumber,
+    clock_step: ClockStep,
     lanes: Lanes,
     /// The keys that are filed up to a stamp, and are not known to be trimmed.
     untrimmed: BTreeMap<Key, Stamp>,
@@ -151,6 +154,7 @@ impl Filer {
             phase: Phase::Paused(Mono(0)),
             known: None,
             newest_volume: VolumeNumber::default(),
+            clock_step: ClockStep::default(),
             lanes: Lanes::new(keyspace, partitions, limits.room),
             untrimmed: BTreeMap::new(),
             gathered: VecDeque::new(),
@@ -172,6 +176,11 @@ impl Filer {
             active_bytes: active_bytes / parts,
             own_keys: own_keys.div_ceil(parts),
         });
+    }
+
+    /// Takes the last step of the clocks. The next page begins that era.
+    pub fn set_clock_step(&mut self, step: ClockStep) {
+        self.clock_step = step;
     }
 
     pub fn alarm(&self) -> Option<Mono> {
@@ -199,7 +208,13 @@ impl Filer {
 
     fn take_over(&mut self, Place { page, before }: Place) {
         let Some((id, last)) = before else {
-            let end = End { last: None, next: page, greatest_stamp: Stamp(0), greatest_wall: WallMs(0) };
+            let end = End {
+                last: None,
+                next: page,
+                greatest_stamp: Stamp(0),
+                era: Stamp(0),
+                greatest_wall: WallMs(0),
+            };
             self.phase = Phase::Gathering(end);
             return;
         };
@@ -260,11 +275,14 @@ impl Filer {
     }
 
     fn append(&mut self, now: Mono, end: End, effects: &mut Vec<Effect>) {
+        let (era, greatest_wall) =
+            (end.era, end.greatest_wall).max((self.clock_step.stamp, self.clock_step.to));
         let mut page = Page {
             changes: Vec::new(),
             untrimmed: self.untrimmed.iter().map(|(key, stamp)| (key.clone(), *stamp)).collect(),
             greatest_stamp: end.greatest_stamp,
-            greatest_wall: end.greatest_wall,
+            era,
+            greatest_wall,
             is_seal: end.next.volume < self.newest_volume,
         };
         let mut filed = Vec::new();
@@ -276,7 +294,9 @@ impl Filer {
             filed.extend(changes.last().map(|last| (key.clone(), last.new.stamp)));
             for change in changes {
                 page.greatest_stamp = page.greatest_stamp.max(change.new.stamp);
-                page.greatest_wall = page.greatest_wall.max(change.wall);
+                if change.new.stamp > era {
+                    page.greatest_wall = page.greatest_wall.max(change.wall);
+                }
                 page.changes.push((key.clone(), change));
             }
         }

@@ -28,7 +28,8 @@
 //!    Otherwise a cut would split a transaction, or lack what it has read.
 //! 9. **A restore to the stamp T** notes the ends of the shards, and scans the keyspace. It reads from those ends, or from the first
 //!    change above T if that is earlier. It drains and reads all shards until a whole pass brings nothing up to T. A key gets the
-//!    image with the greatest stamp up to T, among its scanned value and all old and new images that were read.
+//!    image with the greatest stamp up to T, among its scanned value and all old and new images that were read. [`dating`] finds
+//!    the T for a time, also after the clocks have jumped.
 //! 10. **Pages live in *volumes***: internal keyspaces, four for each window, which all logs share. A shard's last page in a volume is
 //!     a *seal*. A volume is dropped whole, without tombstones, but only when each open shard has a page in a later one. Otherwise
 //!     the list of rule 5 would be lost.
@@ -48,8 +49,10 @@
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.
 
 pub mod cut;
+pub mod dating;
 pub mod filer;
 pub mod lanes;
+pub mod lookout;
 pub mod page;
 pub mod ranges;
 pub mod rotation;

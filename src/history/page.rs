@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! 1. The changes of a key are in the order of their stamps.
-//! 2. The greatest stamp and wall time cover all earlier pages of the shard too, so they never fall, and a search can bisect.
+//! 2. The greatest stamp covers all earlier pages of the shard too, and the greatest wall time those of the same era. So the stamp
+//!    never falls, nor does the pair of era and time, and a search can bisect.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,6 +30,9 @@ pub struct Page {
     /// The keys of earlier pages that were not known to be trimmed, each with the last stamp that those pages have of it.
     pub untrimmed: Vec<(Key, Stamp)>,
     pub greatest_stamp: Stamp,
+    /// The stamp of the last step of the clocks that its filers knew (`src/ring/clock_steps.rs`).
+    pub era: Stamp,
+    /// Of the changes above that stamp, and of the step itself.
     pub greatest_wall: WallMs,
     /// Whether the next page is the first of the next volume.
     pub is_seal: bool,
@@ -58,6 +62,7 @@ struct StoredChange<'a> {
 struct StoredPage<'a> {
     is_seal: bool,
     greatest_stamp: Stamp,
+    era: Stamp,
     greatest_wall: WallMs,
     untrimmed: Cow<'a, [(Key, Stamp)]>,
     changes: Vec<StoredChange<'a>>,
@@ -103,9 +108,9 @@ impl Page {
             });
             before = Some((key, new));
         }
-        let Page { greatest_stamp, greatest_wall, is_seal, .. } = *self;
+        let Page { greatest_stamp, era, greatest_wall, is_seal, .. } = *self;
         let untrimmed = Cow::Borrowed(&self.untrimmed[..]);
-        let stored = StoredPage { is_seal, greatest_stamp, greatest_wall, untrimmed, changes };
+        let stored = StoredPage { is_seal, greatest_stamp, era, greatest_wall, untrimmed, changes };
         postcard::to_extend(&stored, vec![FORMAT]).expect("a vector takes any bytes").into()
     }
 
@@ -126,7 +131,14 @@ impl Page {
             let (key, old) = key.zip(old).ok_or(BadPage::Damaged)?;
             changes.push((key, Change { wall, origin, old, new: new.into_owned() }));
         }
-        let StoredPage { is_seal, greatest_stamp, greatest_wall, .. } = stored;
-        Ok(Page { changes, untrimmed: stored.untrimmed.into_owned(), greatest_stamp, greatest_wall, is_seal })
+        let StoredPage { is_seal, greatest_stamp, era, greatest_wall, .. } = stored;
+        Ok(Page {
+            changes,
+            untrimmed: stored.untrimmed.into_owned(),
+            greatest_stamp,
+            era,
+            greatest_wall,
+            is_seal,
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! Finds a place in the pages of a shard: their end, or the first page that reaches a stamp or a time.
 //!
 //! A page is *early* if it exists and does not reach the goal. The early pages come before all others, because pages are written
-//! in their order, and their greatest stamps and times never fall. The search tries the first page of each volume, from the newest
+//! in their order, and what they are searched by never falls. The search tries the first page of each volume, from the newest
 //! back. Inside a volume it doubles its steps, and then bisects. So a place near the start takes few reads.
 //!
 //! The shard may grow meanwhile. The end that is found was the true end at some moment of the search.
@@ -17,8 +17,11 @@ pub enum Goal {
     End,
     /// The first page with a greater stamp.
     StampAbove(Stamp),
-    /// The first page with this wall time or a later one.
-    WallFrom(WallMs),
+    /// The first page of this era with this wall time or a later one, or else the first of a later era.
+    WallFrom {
+        era: Stamp,
+        wall: WallMs,
+    },
 }
 
 impl Goal {
@@ -26,7 +29,7 @@ impl Goal {
         match self {
             Goal::End => false,
             Goal::StampAbove(stamp) => page.greatest_stamp > stamp,
-            Goal::WallFrom(wall) => page.greatest_wall >= wall,
+            Goal::WallFrom { era, wall } => (page.era, page.greatest_wall) >= (era, wall),
         }
     }
 }

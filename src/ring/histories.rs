@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::clock_steps::ClockStep;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
@@ -35,6 +36,8 @@ pub struct Histories {
     pub newest_volume: VolumeNumber,
     /// The last row of maps that differ only in the upkeep of histories: its first version, and its last one.
     pub upkeep: Option<(MapVersion, MapVersion)>,
+    /// The oldest first.
+    pub clock_steps: Vec<ClockStep>,
 }
 
 /// An internal keyspace with the pages that all logs have filed in a quarter of the window.

@@ -47,6 +47,9 @@ impl ClusterMap {
         if !self.has_sound_volumes() {
             return Err(Invalid::new("volumes", "don't fit the keyspaces or the logs"));
         }
+        if !histories.has_sound_clock_steps() {
+            return Err(Invalid::new("clock steps", "are too many, or out of order"));
+        }
         let mut with_newer_log = BTreeSet::new();
         for (id, log) in histories.logs.iter().rev() {
             check_long_name("name", &log.name)?;

@@ -237,7 +237,7 @@ pub const ACTOR_EPOCH_LEASE: u64 = 4_096;
 /// The most operations in flight on one link (the connection to another node). Further ones are refused at
 /// once.
 pub const LINK_OPS: usize = 8_192;
-/// How many records a restore has on their way to the replicas. That leaves most of [`LINK_OPS`] to clients.
+/// How many records all restores have on their way to the replicas. That leaves most of [`LINK_OPS`] to clients.
 pub const RESTORE_RECORDS_AT_ONCE: usize = LINK_OPS / 8;
 /// The most bytes in flight on one link (the connection to another node). Further operations are refused at
 /// once.

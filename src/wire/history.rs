@@ -3,6 +3,7 @@
 use crate::api::expires_for_wire;
 use crate::api::history::{HistoriesView, LogView};
 use crate::proto;
+use crate::ring::clock_steps::ClockStep;
 use crate::ring::histories::{Histories, Log, LogState};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
@@ -99,6 +100,14 @@ pub fn origin_name(origin: proto::HistoryOrigin) -> &'static str {
 /// The number that DynamoDB Streams gives the change at this position.
 pub fn sequence_number(told: proto::HistoryPosition) -> String {
     read_position(told).sequence_number(Shard(u16::try_from(told.shard).unwrap_or(u16::MAX)))
+}
+
+pub fn clock_step(ClockStep { stamp, from, to }: ClockStep) -> proto::ClockStep {
+    proto::ClockStep { stamp: stamp.0, from_ms: from.0, to_ms: to.0 }
+}
+
+pub fn read_clock_step(told: proto::ClockStep) -> ClockStep {
+    ClockStep { stamp: Stamp(told.stamp), from: WallMs(told.from_ms), to: WallMs(told.to_ms) }
 }
 
 /// What the cluster map says about a log. That is all but its lag, and the nodes that it waits for.

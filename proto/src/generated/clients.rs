@@ -7352,6 +7352,19 @@ pub struct HistoryPositions {
     /// One for each chosen shard, in their order.
     #[prost(message, repeated, tag = "2")]
     pub positions: ::prost::alloc::vec::Vec<HistoryPosition>,
+    /// The oldest first. The times of changes compare only between two of them.
+    #[prost(message, repeated, tag = "3")]
+    pub clock_steps: ::prost::alloc::vec::Vec<ClockStep>,
+}
+/// A jump of the cluster's time, in milliseconds since 1970. The changes after it have greater stamps.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockStep {
+    #[prost(uint64, tag = "1")]
+    pub stamp: u64,
+    #[prost(uint64, tag = "2")]
+    pub from_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub to_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadHistoryRequest {

@@ -25,7 +25,7 @@ use crate::proto::{self, HistoryChange, HistoryPosition, KeyspaceInfo};
 use crate::types::ids::LogId;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
-use crate::wire::history::{read_change, read_position};
+use crate::wire::history::{read_change, read_clock_step, read_position};
 
 /// A call is repeated for this long, which is enough for another node to take over a shard.
 const RETRY_FOR: Duration = Duration::from_secs(15);
@@ -62,14 +62,19 @@ impl<'a> ChangeSaver<'a> {
         for &keyspace in keyspaces {
             let Some(history) = &keyspace.history else { continue };
             let log = LogId(history.log);
-            let after = saved_until(saver, &keyspace.name, log);
+            let last = last_saved(saver, &keyspace.name, log);
+            let after = last.map(|last| last.until).unwrap_or_default();
+            let clock_steps = last.map(|last| last.clock_steps.clone()).unwrap_or_default();
             let chain = saver.new_chain(&keyspace.name, ChainKind::Changes);
-            let changes = SavedChanges { log, after, until: after, chain, tip: Tip::default() };
+            let changes = SavedChanges { log, after, until: after, clock_steps, chain, tip: Tip::default() };
             this.unsaved.insert(keyspace.id, changes.clone());
             let mut reader = Reader { saver, keyspace, changes, next: Vec::new() };
             match reader.seek(Start::End(true)).await {
                 Ok((_, ends)) => {
                     reader.next = ends;
+                    if last.is_some_and(|last| last.were_dated_ahead(&reader.changes.clock_steps)) {
+                        reader.changes.after = Moment::default();
+                    }
                     this.readers.push(reader);
                 }
                 Err(error) => reader.warn(&error.message),
@@ -102,13 +107,14 @@ impl<'a> ChangeSaver<'a> {
     }
 }
 
-/// Where the changes of the last backup end, if they are of this log.
-fn saved_until(saver: &Saver<'_>, keyspace: &str, log: LogId) -> Moment {
+/// The changes of the last backup, if they are of this log. This backup goes on where they end.
+fn last_saved<'a>(saver: &'a Saver<'_>, keyspace: &str, log: LogId) -> Option<&'a SavedChanges> {
     let is_same_cluster = saver.base.cluster.as_ref() == Some(&saver.cluster.id);
-    match saver.base.changes.get(keyspace) {
-        Some(last) if is_same_cluster && last.log == log && last.until.ms <= now() => last.until,
-        _ => Moment::default(),
-    }
+    saver
+        .base
+        .changes
+        .get(keyspace)
+        .filter(|last| is_same_cluster && last.log == log && last.until.ms <= now())
 }
 
 /// Makes passes until one brings nothing up to the time `until`. Returns the readers that have all changes up to then.
@@ -133,10 +139,15 @@ async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>
         }
         // The first pass has found where the changes begin, and they can't end before that.
         readers.retain(|reader| reader.changes.after.ms < until.ms);
-        for reader in &readers {
-            is_quiet &= reader.changes.after.stamp <= until.stamp;
-            until.include(reader.changes.after.ms, reader.changes.after.stamp);
+        // Nor can they end before a step of the clocks, whatever the dates before that step say.
+        let before = until;
+        for Reader { changes, .. } in &readers {
+            until.include(changes.after.ms, changes.after.stamp);
+            for step in &changes.clock_steps {
+                until.include(step.to, step.stamp);
+            }
         }
+        is_quiet &= until == before;
         if is_quiet {
             for reader in &mut readers {
                 reader.changes.until = until;
@@ -161,9 +172,10 @@ impl Reader<'_> {
 
     /// Also returns the beginning of the window. It fails unless the history is open, because it could otherwise lack writes that
     /// the records have.
-    async fn seek(&self, start: Start) -> Result<(Moment, Vec<HistoryPosition>), CliError> {
+    async fn seek(&mut self, start: Start) -> Result<(Moment, Vec<HistoryPosition>), CliError> {
         let client = &self.saver.cluster.client;
         let answer = patiently(async || seek(client, self.shards(), Some(start)).await).await?;
+        self.changes.clock_steps = answer.clock_steps.into_iter().map(read_clock_step).collect();
         let history = answer.history.unwrap_or_default();
         let (Some(ms), Some(stamp)) = (history.earliest_ms, history.earliest_stamp) else {
             return Err(CliError::error(format!("its history is {}", history.state)));

@@ -21,7 +21,7 @@ use crate::types::key::check_partition_key;
 use crate::types::log_position::{LogPosition, Shard};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
-use crate::wire::history::{change, histories_status, info, position, read_position, read_shard};
+use crate::wire::history::{change, clock_step, histories_status, info, position, read_position, read_shard};
 
 /// The gRPC service of one node.
 pub struct HistoryService<H>(pub Arc<H>);
@@ -53,6 +53,7 @@ fn positions(found: &FoundLog, shards: Vec<Shard>, all: Vec<LogPosition>) -> pro
     proto::HistoryPositions {
         history: Some(info(&found.map.modes.histories, found.id, &found.log)),
         positions: shards.into_iter().zip(all).map(|(shard, at)| position(found.id, shard, at)).collect(),
+        clock_steps: found.map.modes.histories.clock_steps.iter().copied().map(clock_step).collect(),
     }
 }
 

@@ -6,8 +6,9 @@
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
-//! - [`restore_start`] begins a restore, and [`restores`] carries it out.
+//! - [`restore_start`] begins a restore, and [`restores`] carries it out. [`clock_steps`] notes the jumps of the time for them.
 
+pub mod clock_steps;
 pub mod drain;
 pub mod enabling;
 pub mod filers;
@@ -25,13 +26,15 @@ pub mod volumes;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use self::orders::Orders;
 use self::page_cache::PageCache;
+use crate::history::lookout::Dated;
 use crate::node::consensus::Consensus;
 use crate::node::host::tasks::Tasks;
 use crate::node::requests::Coordinator;
+use crate::types::limits::RESTORE_RECORDS_AT_ONCE;
 
 /// What the histories use of their node.
 pub struct History {
@@ -41,6 +44,9 @@ pub struct History {
     /// Each filer that has work holds a clone. So its count says among how many the memory is shared.
     busy_filers: Arc<()>,
     page_cache: Mutex<PageCache>,
+    dated: Mutex<Dated>,
+    /// A permit for each record that a restore has on its way.
+    imports: Semaphore,
 }
 
 impl History {
@@ -51,6 +57,8 @@ impl History {
             orders: Orders::default(),
             busy_filers: Arc::default(),
             page_cache: Mutex::default(),
+            dated: Mutex::default(),
+            imports: Semaphore::new(RESTORE_RECORDS_AT_ONCE),
         })
     }
 
@@ -61,6 +69,7 @@ impl History {
         tasks.spawn("history lingering", self.clone().find_lingering());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
+        tasks.spawn("history clock steps", self.clone().note_clock_steps(admitted.clone()));
         tasks.spawn("history restores", self.clone().run_restores());
     }
 }

@@ -49,7 +49,8 @@ impl History {
             return Err(no_longer_kept());
         }
         let page = read?.value().map(|bytes| Page::decode(bytes)).transpose();
-        page.map_err(|bad| Failure::early(Cause::Storage(bad.to_string())))
+        let page = page.map_err(|bad| Failure::early(Cause::Storage(bad.to_string())))?;
+        Ok(page.inspect(|page| self.dated.lock().include(page)))
     }
 
     /// `None` if the shard has no page that is still kept.
@@ -108,6 +109,7 @@ impl History {
     ) -> Result<bool, Failure> {
         let key = key_of(log, shard, id);
         let route = self.route_in(id.volume, &key).await?;
+        self.dated.lock().include(page);
         let write = CasWrite {
             mutation: Mutation::Put(page.encode()),
             condition: Some(Precondition::Absent),

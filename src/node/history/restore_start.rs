@@ -10,12 +10,14 @@ use parking_lot::Mutex;
 use super::History;
 use crate::api::history::Start;
 use crate::api::restore::{RestoreError, RestoreRequest, RestoreView};
-use crate::history::cut::{is_in_doubt, stamp_at};
+use crate::history::cut::stamp_at;
+use crate::history::dating::{Dating, Era};
 use crate::history::search::Goal;
 use crate::node::consensus::Consensus;
+use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::ring::new_restore::Outset;
-use crate::types::error::Invalid;
+use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
 use crate::types::log_position::Shard;
 use crate::types::time::{Mono, WallMs};
@@ -57,14 +59,14 @@ impl History {
         let now = clock.wall_range().latest;
         let deadline = clock.mono() + BEGINS_WITHIN;
         let logs = map.logs_to_restore(request, now)?;
-        let mut cut = stamp_at(request.at.unwrap_or(now), Stamp::default());
-        for (id, log) in &logs {
+        for (id, _) in &logs {
             self.drain(*id, None, deadline).await?;
-            let searches =
-                Vec::from_iter(log.all_shards().map(|shard| self.reached(*id, shard, request.at, deadline)));
-            let reached = try_join_all(searches).await?;
-            cut = reached.into_iter().chain(map.modes.histories.earliest(log)).fold(cut, Stamp::max);
         }
+        let cut = match request.at {
+            Some(at) => self.cut_at(map, &logs, at, deadline).await?,
+            None => stamp_at(now, self.filed_by_now(&logs, deadline).await?),
+        };
+        let cut = logs.iter().filter_map(|(_, log)| map.modes.histories.earliest(log)).fold(cut, Stamp::max);
         let mut starts = BTreeMap::new();
         for (id, log) in &logs {
             let seeks = Vec::from_iter(
@@ -75,32 +77,57 @@ impl History {
         Ok(Outset { now, cut, starts })
     }
 
-    /// The greatest stamp that a shard had filed by the time `at`, or by now.
-    async fn reached(
+    async fn filed_by_now(&self, logs: &[(LogId, &Log)], deadline: Mono) -> Result<Stamp, Failure> {
+        let mut filed = Stamp::default();
+        for (id, log) in logs {
+            let searches = Vec::from_iter(log.all_shards().map(|shard| self.last_page(*id, shard, deadline)));
+            for (_, page) in try_join_all(searches).await?.into_iter().flatten() {
+                filed = filed.max(page.greatest_stamp);
+            }
+        }
+        Ok(filed)
+    }
+
+    async fn cut_at(
+        &self,
+        map: &ClusterMap,
+        logs: &[(LogId, &Log)],
+        at: WallMs,
+        deadline: Mono,
+    ) -> Result<Stamp, RestoreError> {
+        let mut dating = Dating::new(at, &map.modes.histories.clock_steps, self.clock_tolerance());
+        for era in dating.eras() {
+            for (id, log) in logs {
+                let searches = Vec::from_iter(
+                    log.all_shards().map(|shard| self.dates_near(*id, shard, era, at, deadline)),
+                );
+                for (date, stamp) in try_join_all(searches).await?.into_iter().flatten() {
+                    dating.see(date, stamp);
+                }
+            }
+        }
+        let cut = dating.cut(self.coordinator.clock.wall_range().latest);
+        Ok(cut.map_err(|doubt| Invalid::new("at", format!("is {}, but {doubt}", at.utc())))?)
+    }
+
+    /// The dates and stamps in the first page of an era that goes beyond `at`. One more pair stands for all pages before it.
+    async fn dates_near(
         &self,
         log: LogId,
         shard: Shard,
-        at: Option<WallMs>,
+        era: Era,
+        at: WallMs,
         deadline: Mono,
-    ) -> Result<Stamp, RestoreError> {
-        let goal = at.map_or(Goal::End, |at| Goal::WallFrom(WallMs(at.0.saturating_add(1))));
+    ) -> Result<Vec<(WallMs, Stamp)>, Failure> {
+        let goal = Goal::WallFrom { era: era.begin.stamp, wall: WallMs(at.0.saturating_add(1)) };
         let place = self.find_page(log, shard, goal, deadline).await?;
-        let before = place.before.map(|(_, page)| page.greatest_stamp).unwrap_or_default();
-        let Some(at) = at else { return Ok(before) };
+        let before = place.before.map(|(_, page)| {
+            // A filer that has not heard of a step yet puts the first changes of the new era into a page of the old one.
+            let date = if page.era == era.begin.stamp { page.greatest_wall } else { era.begin.to };
+            (date, page.greatest_stamp.min(era.end.map_or(Stamp(u64::MAX), |end| end.stamp)))
+        });
         let page = self.read_page(log, shard, place.page, deadline).await?;
-        let now = self.coordinator.clock.wall_range().latest;
-        if let Some(ahead) =
-            page.as_ref().map(|page| page.greatest_wall).filter(|next| is_in_doubt(*next, now))
-        {
-            let problem = format!(
-                "is {}, but a clock was wrong: the history has a change dated {}, and can't tell what came before your time. \
-                 Restore to an earlier time, without a time, or from a backup. To mend this for later times, switch the history off and on",
-                at.utc(),
-                ahead.utc()
-            );
-            return Err(Invalid::new("at", problem).into());
-        }
-        let changes = page.into_iter().flat_map(|page| page.changes).map(|(_, change)| change);
-        Ok(changes.filter(|change| change.wall <= at).map(|change| change.new.stamp).fold(before, Stamp::max))
+        let changes = page.into_iter().flat_map(|page| page.changes);
+        Ok(changes.map(|(_, change)| (change.wall, change.new.stamp)).chain(before).collect())
     }
 }

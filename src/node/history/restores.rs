@@ -320,6 +320,7 @@ impl Run<'_> {
     async fn import(&self, target: KeyspaceId, images: &[(Key, Image)]) -> Result<bool, Failure> {
         let Consensus { maps, links, .. } = &*self.history.consensus;
         let coordinator = &self.history.coordinator;
+        let _room = self.history.imports.acquire_many(images.len() as u32).await.expect("it is never closed");
         let until = self.now() + STEP_WITHIN.min(coordinator.message_age);
         let map = maps.of_majority(links).await?;
         if map.restore_task(self.id).as_ref() != Some(self.task) {

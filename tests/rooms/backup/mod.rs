@@ -57,6 +57,7 @@ fn saved(backup: u32, keyspace: &str, range: Option<(u64, u64)>) -> Saved {
             log: LogId(1),
             after: Moment::at(WallMs(after)),
             until: Moment::at(WallMs(until)),
+            clock_steps: Vec::new(),
             chain: chain(backup, keyspace, ChainKind::Changes),
             tip: Tip::default(),
         }),

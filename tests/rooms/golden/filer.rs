@@ -86,6 +86,7 @@ fn place_after(id: PageId, words: &[&str]) -> Place {
         changes: changes.into_iter().map(|(key, stamp)| (key, change(stamp.0))).collect(),
         untrimmed: stamps(options.get("untrimmed")),
         greatest_stamp: Stamp(greatest),
+        era: Stamp(0),
         greatest_wall: WallMs(greatest),
         is_seal: words.contains(&"seal"),
     };

@@ -51,6 +51,7 @@ fn any_page(random: &mut StdRng) -> Page {
         changes,
         untrimmed,
         greatest_stamp: Stamp(random.random()),
+        era: Stamp(random.random()),
         greatest_wall: WallMs(random.random()),
         is_seal: random.random(),
     }
@@ -79,7 +80,7 @@ fn what_is_decoded_from_damaged_bytes_is_a_whole_page() {
         }
     }
     assert_eq!(Page::decode(&[2, 0, 0, 0, 0, 0]), Err(BadPage::Format(2)));
-    let refers_to_nothing = [1, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 0];
+    let refers_to_nothing = [1, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 1, 0, 0];
     assert_eq!(Page::decode(&refers_to_nothing), Err(BadPage::Damaged));
 }
 
@@ -106,10 +107,11 @@ fn the_key_and_the_bytes_of_a_page_never_change() {
         changes: vec![(key("a"), put), (key("a"), expiry)],
         untrimmed: vec![(key("b"), Stamp(4))],
         greatest_stamp: Stamp(6),
+        era: Stamp(3),
         greatest_wall: WallMs(21),
         is_seal: true,
     };
-    let head: &[u8] = &[1, 1, 6, 21, 1, 1, b'b', 0, 4, 2];
+    let head: &[u8] = &[1, 1, 6, 3, 21, 1, 1, b'b', 0, 4, 2];
     let first: &[u8] = &[1, 1, b'a', 0, 20, 0, 1, 0, 1, 0, 0, 5, 0, 1, b'x', 0, 0];
     let second: &[u8] = &[0, 21, 1, 0, 6, 1, 0, 0];
     assert_eq!(page.encode(), [head, first, second].concat());

@@ -48,12 +48,16 @@ fn a_search_finds_what_a_walk_finds_even_with_an_old_map() {
         let bound = random.random_range(0..=pages.len() as u64);
         let goal = pick(
             &mut random,
-            &[Goal::End, Goal::StampAbove(Stamp(bound / 2)), Goal::WallFrom(WallMs(bound))],
+            &[
+                Goal::End,
+                Goal::StampAbove(Stamp(bound / 2)),
+                Goal::WallFrom { era: Stamp(0), wall: WallMs(bound) },
+            ],
         );
         let is_early = |(_, page): &&(PageId, Page)| match goal {
             Goal::End => true,
             Goal::StampAbove(stamp) => page.greatest_stamp <= stamp,
-            Goal::WallFrom(wall) => page.greatest_wall < wall,
+            Goal::WallFrom { wall, .. } => page.greatest_wall < wall,
         };
         let early = pages.iter().take_while(is_early).count();
         let page = pages.get(early).map_or(end, |(id, _)| *id);

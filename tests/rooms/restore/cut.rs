@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quoral::history::cut::{Passes, counts, image_of, is_in_doubt, stamp_at};
+use quoral::history::cut::{Passes, counts, image_of, stamp_at};
 use quoral::types::ids::{LogId, MapVersion, NodeId, Nonce, RequestId};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange};
 use quoral::version::cas::command::{
@@ -341,15 +341,4 @@ fn the_cut_has_the_whole_millisecond_and_the_stamps_that_have_run_ahead() {
     let ahead = Stamp::at(WallMs(9_000));
     assert_eq!(stamp_at(at, ahead), ahead);
     assert!(stamp_at(WallMs(u64::MAX), ahead) > ahead);
-}
-
-#[test]
-fn a_time_is_in_doubt_only_if_the_next_page_is_further_ahead_than_clocks_may_differ() {
-    let now = WallMs(1_000_000);
-    for next in [0, now.0, now.0 + 60_000] {
-        assert!(!is_in_doubt(WallMs(next), now), "{next}");
-    }
-    for next in [now.0 + 60_001, u64::MAX] {
-        assert!(is_in_doubt(WallMs(next), now), "{next}");
-    }
 }

@@ -1,0 +1,70 @@
+//! The jumps of the cluster's time, which the map keeps for the histories. `src/history/dating.rs` says how they are used.
+//!
+//! They divide the stamps into *eras*. Within an era, the dates of changes grow with their stamps, apart from the skew of the clocks.
+//!
+//! Invariants:
+//! 1. The stamps of the steps grow, so each names the era that it begins. The era before the first step has the stamp 0.
+//! 2. There are at most [`CLOCK_STEPS_MAX`]. Once there are so many, older ones are forgotten, and no window begins before the first.
+
+use serde::{Deserialize, Serialize};
+
+use super::histories::{Histories, LogState};
+use super::layout::ClusterMap;
+use crate::types::error::Invalid;
+use crate::types::limits::CLOCK_STEPS_MAX;
+use crate::types::time::WallMs;
+use crate::version::hlc::Stamp;
+
+/// One jump. It is stored in the map and in the manifests of backups.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ClockStep {
+    /// The greatest stamp of the era before it.
+    pub stamp: Stamp,
+    /// The last time that the clocks are known to have shown before it.
+    pub from: WallMs,
+    /// The time at which it was noted.
+    pub to: WallMs,
+}
+
+impl ClockStep {
+    pub fn is_back(self) -> bool {
+        self.to < self.from
+    }
+}
+
+impl Histories {
+    /// The step that has begun the present era. Without any, all its fields are 0.
+    pub fn last_clock_step(&self) -> ClockStep {
+        self.clock_steps.last().copied().unwrap_or_default()
+    }
+
+    /// Invariants 1 and 2.
+    pub(super) fn has_sound_clock_steps(&self) -> bool {
+        self.clock_steps.len() <= CLOCK_STEPS_MAX
+            && self.clock_steps.is_sorted_by(|earlier, later| earlier.stamp < later.stamp)
+    }
+}
+
+impl ClusterMap {
+    /// The next map, in which a new era begins. Its stamp is raised to all that this map has, so later stamps must be above that.
+    pub fn with_clock_step(&self, step: ClockStep) -> Result<ClusterMap, Invalid> {
+        let known = &self.modes.histories;
+        let beginnings = known.logs.values().filter_map(|log| known.earliest(log));
+        let stamp = beginnings.fold(step.stamp.max(known.last_clock_step().stamp.next()), Stamp::max);
+        let mut next = self.next_for_upkeep()?;
+        let Histories { clock_steps, logs, .. } = next.histories_mut();
+        if clock_steps.len() == CLOCK_STEPS_MAX {
+            clock_steps.remove(0);
+        }
+        clock_steps.push(ClockStep { stamp, ..step });
+        let first = if clock_steps.len() == CLOCK_STEPS_MAX { clock_steps[0] } else { ClockStep::default() };
+        for log in logs.values_mut() {
+            if let LogState::Open { since, wall } = &mut log.state {
+                *since = (*since).max(first.stamp);
+                // A window that has begun while the clocks were ahead must not lie in the future.
+                *wall = (*wall).max(first.to).min(step.to);
+            }
+        }
+        Ok(next)
+    }
+}
