@@ -53,6 +53,20 @@ struct Walk {
     /// The time of the oldest change that counts as lag, in the running pass and in the one before.
     oldest: Option<WallMs>,
     oldest_before: Option<WallMs>,
+    /// Since when one of the two has been set without a break.
+    lags_since: Option<Mono>,
+}
+
+impl Walk {
+    /// A wrong clock can give a change any date. So the lag is at most what the monotonic clock has seen of it.
+    fn lag(&mut self, now: WallMs, mono: Mono) -> Option<Duration> {
+        let since = self.lags_since.take().unwrap_or(mono);
+        let oldest = self.oldest.into_iter().chain(self.oldest_before).min()?;
+        self.lags_since = Some(since);
+        let unseen = LINGERS_AFTER + PASS_PAUSE + 2 * FILED_WITHIN;
+        let at_most = unseen + Duration::from_micros(mono.micros_since(since));
+        Some(Duration::from_millis(now.0.abs_diff(oldest.0)).min(at_most))
+    }
 }
 
 /// Reads the records of the first entries of a range. Also returns the last entry that it has seen, if more follow.
@@ -103,7 +117,7 @@ impl History {
                 walks.extend(indexes.iter().map(|index| (*index, earlier.remove(index).unwrap_or_default())));
                 join_all(walks.iter_mut().map(|(index, walk)| self.walk_on(&map, *index, walk))).await;
             }
-            node.metrics.history.set_lags(lags(&map, &walks, node.clock.wall()));
+            node.metrics.history.set_lags(lags(&map, &mut walks, node.clock.wall(), node.clock.mono()));
             if indexes.is_empty() {
                 if maps.changed().await.is_err() {
                     return;
@@ -180,15 +194,16 @@ impl History {
 
 fn lags(
     map: &ClusterMap,
-    walks: &BTreeMap<(KeyspaceId, IndexId), Walk>,
+    walks: &mut BTreeMap<(KeyspaceId, IndexId), Walk>,
     now: WallMs,
+    mono: Mono,
 ) -> BTreeMap<LogId, Duration> {
     let mut lags = BTreeMap::new();
     for ((keyspace, _), walk) in walks {
-        if let Some(oldest) = walk.oldest.into_iter().chain(walk.oldest_before).min()
+        if let Some(lag) = walk.lag(now, mono)
             && let Some((log, _)) = map.modes.histories.open_log(*keyspace)
         {
-            lags.insert(log, Duration::from_millis(now.0.abs_diff(oldest.0)));
+            lags.insert(log, lag);
         }
     }
     lags
