@@ -1,7 +1,7 @@
 //! Checks the wish for a restore from histories, and makes the cluster map that begins it.
 //!
 //! A target gets the replicas, the time to live, the audit setting, the indexes and the schema of its source. It gets no history, feed,
-//! site or deletion protection, and none of the rights that name the source.
+//! site or deletion protection, and none of the rights that name the source. The TTL of a table is switched off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct RestoreOf {
     pub source: String,
     /// The restore creates this keyspace.
     pub target: String,
-    /// The target's schema. `None` means that of the source, with a new id and without deletion protection.
+    /// The target's schema. `None` means that of the source, with a new id, and without TTL or deletion protection.
     pub table: Option<Arc<Table>>,
 }
 
@@ -83,12 +83,12 @@ impl From<KeyspaceError> for RestoreError {
     }
 }
 
-/// The schema of a table that is restored without one of its own.
+/// The schema of a table that is restored without one of its own. A TTL would delete again what the restore has brought back.
 fn copy_of(table: &Table, target: &str, now: WallMs) -> Table {
     let unique = format!("{} {target} {}", table.id, now.0);
     let hex = format!("{:032x}", u128::from_be_bytes(hash::of(unique.as_bytes())));
     let id = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
-    Table { id, created_ms: now, is_protected: false, ..table.clone() }
+    Table { id, created_ms: now, is_protected: false, ttl_attribute: None, ..table.clone() }
 }
 
 impl RestoreRequest {

@@ -15,8 +15,10 @@ use crate::cli::global::Global;
 use crate::cli::outage::Outage;
 use crate::cli::output::{self, CliError, CliResult, Exit, Op};
 use crate::cli::progress::{Progress, thousands};
+use crate::dynamodb::table::Table;
 use crate::proto::{
-    BeginRestoreRequest, ListKeyspacesRequest, ListRestoresRequest, Restore, RestoredKeyspace,
+    BeginRestoreRequest, ListKeyspacesRequest, ListKeyspacesResponse, ListRestoresRequest, Restore,
+    RestoredKeyspace,
 };
 use crate::ring::restores::closing_name;
 use crate::types::ids::MapVersion;
@@ -89,6 +91,29 @@ async fn running(client: &Client) -> Result<Vec<Restore>, CliError> {
     Ok(client.call_with(Op::Read, ListRestoresRequest {}, send).await?.restores)
 }
 
+async fn keyspaces(client: &Client) -> Result<ListKeyspacesResponse, CliError> {
+    client
+        .call_cluster(
+            Op::Read,
+            |mut cluster| async move { cluster.list_keyspaces(ListKeyspacesRequest {}).await },
+        )
+        .await
+}
+
+/// Says which copies lack the TTL of their table. The restore is complete, so a failure here is no error.
+async fn tell_of_ttl(client: &Client, ended: &Restore) {
+    let known = keyspaces(client).await.unwrap_or_default().keyspaces;
+    for RestoredKeyspace { source, target } in &ended.keyspaces {
+        let schema = known.iter().find(|of| of.name == *source).map(|of| of.table.as_str());
+        let table = schema.and_then(|schema| serde_json::from_str::<Table>(schema).ok());
+        if let Some(attribute) = table.and_then(|table| table.ttl_attribute) {
+            output::note(format!(
+                "the TTL on {attribute:?} is off in {target}, so that its items stay; UpdateTimeToLive switches it on"
+            ));
+        }
+    }
+}
+
 async fn list(global: &Global) -> CliResult {
     let restores = running(&global.client()?).await?;
     if global.json() {
@@ -119,12 +144,7 @@ async fn look(client: &Client, begun: &Restore) -> Result<Option<Restore>, CliEr
             targets(&now)
         )));
     }
-    let known = client
-        .call_cluster(
-            Op::Read,
-            |mut cluster| async move { cluster.list_keyspaces(ListKeyspacesRequest {}).await },
-        )
-        .await?;
+    let known = keyspaces(client).await?;
     // This answer may come from a node that is behind.
     let name = closing_name(MapVersion(begun.id));
     if known.map_version < begun.id || known.keyspaces.iter().any(|of| of.restoring == name) {
@@ -182,7 +202,8 @@ impl RestoreArgs {
         let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
         let begun = patient.client()?.call_with(Op::Write, request, send).await?.restore.unwrap_or_default();
-        wait_for(&global.client()?, &begun).await?;
+        let client = global.client()?;
+        wait_for(&client, &begun).await?;
         if global.json() {
             output::print_json(&json!({ "restored": keyspaces_json(&begun), "at_ms": begun.at_ms }))?;
         } else {
@@ -190,6 +211,7 @@ impl RestoreArgs {
                 output::note(format!("{target} has what {source} had at {}", WallMs(begun.at_ms).utc()));
             }
         }
+        tell_of_ttl(&client, &begun).await;
         Ok(Exit::Done)
     }
 }
