@@ -1,6 +1,6 @@
 //! Checks the changes that a consumer has read from the history of a `cas` keyspace, which began empty.
 //!
-//! 1. Each old image equals the new one before it, and a value is replaced only under a greater stamp.
+//! 1. Each old image equals the new one before it, a value is replaced only under a greater stamp, and no stamp of a key comes twice.
 //! 2. Each acknowledged put or add is there with its stamp. No put is there that has surely failed.
 //! 3. A replay equals a scan after the faults, apart from values that have expired since.
 //! 4. All members tell the same changes and positions, and none takes a position for wrong or too old.
@@ -8,7 +8,7 @@
 //!
 //! The events are observations, not operations of clients. An *image* is `[stamp value]`, or `[stamp]` for a key without a value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::Findings;
 use super::verdict::{Checker, Verdict};
@@ -86,8 +86,11 @@ fn parse_row(edn: &Edn) -> Option<(u64, Image<'_>)> {
 fn check_chains(log: &Log<'_>, findings: &mut Findings) {
     for (key, changes) in log {
         let mut before = Image::ABSENT;
+        // A repeated run of changes fits into the chain if it begins and ends without a value.
+        let mut stamps = BTreeSet::new();
         for Change { old, new, event, .. } in changes {
-            if !old.is_like(before) || (old.value.is_some() && new.stamp <= old.stamp) {
+            let is_repeated = !stamps.insert(new.stamp);
+            if is_repeated || !old.is_like(before) || (old.value.is_some() && new.stamp <= old.stamp) {
                 findings
                     .wrong(Some(*key), vec![*event], || format!("{old:?} became {new:?} after {before:?}"));
             }

@@ -36,6 +36,12 @@ pub(super) fn all() -> Vec<Canary> {
             }
             draft.logged(0, &[1, 1], &[3, 3])
         }),
+        canary("a put and its delete came twice", |draft, bad| {
+            if bad {
+                draft.logged(0, &[1, 1], &[2]).logged(0, &[0], &[1, 1]);
+            }
+            draft.logged(0, &[1, 1], &[2]).logged(0, &[2], &[3, 3])
+        }),
         canary("a stamp went back", |draft, bad| {
             let between = [if bad { 4 } else { 2 }, 2];
             draft.logged(0, &[1, 1], &between).logged(0, &between, &[3, 3])
