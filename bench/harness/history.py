@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import statistics
+import sys
 import time
 
 from . import dynamodb
@@ -23,7 +24,9 @@ def await_filers(cluster: Cluster) -> None:
     before = None
     while True:
         lines = [line for node in cluster.first for line in cluster.http(node, "metrics").splitlines()]
-        filed = sum(float(line.removeprefix(FILED)) for line in lines if line.startswith(FILED))
+        filed = [float(line.removeprefix(FILED)) for line in lines if line.startswith(FILED)]
+        if not filed:
+            sys.exit(f"bench: the nodes lack the metric {FILED.strip()}, so a write would seem too cheap")
         if filed == before:
             return
         before = filed
