@@ -139,3 +139,16 @@ def test_only_items_are_loaded(cluster, table):
     for item in ({"pk": 1}, {"other": "a"}):
         assert "pk" in cluster.refusal(*load, "--dynamodb", stdin=export_lines([item]))
     assert table.items() == []
+
+
+def test_the_copy_from_a_history_has_no_ttl_and_the_command_says_so(cluster, clients):
+    table = indexed_table(clients)
+    table.set_ttl(True)
+    table.write_batches(ITEMS)
+    table.update_continuous_backups(PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
+    wait_until(lambda: "EarliestRestorableDateTime" in str(table.describe_continuous_backups()))
+    copy = Table(clients, table.name + "_copy")
+    ended = cluster.run("history", "restore", table.name, "--as", copy.name)
+    assert ended.returncode == 0 and f'the TTL on "ends" is off in {copy.name}' in ended.stderr, ended.stderr
+    assert_has(copy, ITEMS)
+    assert copy.describe_time_to_live()["TimeToLiveDescription"] == {"TimeToLiveStatus": "DISABLED"}

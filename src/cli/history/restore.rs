@@ -105,7 +105,7 @@ async fn tell_of_ttl(client: &Client, ended: &Restore) {
     let known = keyspaces(client).await.unwrap_or_default().keyspaces;
     for RestoredKeyspace { source, target } in &ended.keyspaces {
         let schema = known.iter().find(|of| of.name == *source).map(|of| of.table.as_str());
-        let table = schema.and_then(|schema| serde_json::from_str::<Table>(schema).ok());
+        let table = schema.and_then(|schema| Table::from_json(schema).ok()?);
         if let Some(attribute) = table.and_then(|table| table.ttl_attribute) {
             output::note(format!(
                 "the TTL on {attribute:?} is off in {target}, so that its items stay; UpdateTimeToLive switches it on"

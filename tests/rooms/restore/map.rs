@@ -1,5 +1,6 @@
 //! A restore in the cluster map: its beginning, its stages, rival runners, and what is dropped meanwhile.
 
+use quoral::ring::clock_steps::ClockStep;
 use quoral::ring::histories::HistoryUpdate;
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
@@ -11,6 +12,7 @@ use quoral::ring::samples::{self, changed};
 use quoral::ring::volumes::{Filed, Upkeep};
 use quoral::types::ids::{KeyspaceId, MapVersion};
 use quoral::types::index::Index;
+use quoral::types::limits::CLOCK_STEPS_MAX;
 use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
@@ -144,7 +146,7 @@ fn a_target_gets_settings_indexes_and_schema_but_no_history_and_no_protection() 
     assert!(map.modes.index(a2, "by").is_some());
     let table = &map.modes.tables[&b2];
     assert_eq!((table.is_protected, table.created_ms, table.id.len()), (false, NOW, 36));
-    assert_eq!(map.modes.indexes_of(b2).count(), 1, "that of the TTL");
+    assert_eq!((&table.ttl_attribute, map.modes.indexes_of(b2).count()), (&None, 0), "the TTL is off");
     assert!(map.modes.histories.open_log(a2).is_none() && map.modes.histories.open_log(b2).is_none());
 }
 
@@ -228,5 +230,23 @@ fn a_restore_asks_to_keep_its_volumes_and_says_if_they_are_gone() {
     assert_eq!(
         (running.task(), running.problem().as_str()),
         (None, "the changes of \"b\" are no longer kept")
+    );
+}
+
+#[test]
+fn the_windows_begin_after_the_steps_of_the_clocks_that_the_map_has_forgotten() {
+    let mut map = sources();
+    for number in 1..=CLOCK_STEPS_MAX as u64 + 1 {
+        let to = WallMs(10_000 * number);
+        map = map
+            .with_clock_step(ClockStep { stamp: Stamp::at(to), from: WallMs(to.0 - 6_000), to })
+            .expect("a map");
+    }
+    assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
+    let histories = &map.modes.histories;
+    let (_, log) = histories.newest_log_named("a").expect("it is open");
+    assert_eq!(
+        (histories.clock_steps.len(), histories.earliest_time(log)),
+        (CLOCK_STEPS_MAX, Some(WallMs(20_000)))
     );
 }
