@@ -90,6 +90,24 @@ fn restore_between_two_backups(mut place: Place) {
 }
 
 #[test]
+fn a_restore_that_stops_in_a_keyspace_without_changes_is_resumed_without_its_time_too() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    create(&place, "shop");
+    place.all(&["keyspace create plain", "put a 1 --keyspace plain", "backup create PLACE"]);
+    let at = moment();
+    let second = place.json("backup create PLACE");
+    place.all(&["keyspace drop shop --yes", "put stray 1 --keyspace plain"]);
+    close(&place, "plain", second["manifest"].as_str().expect("a name"), &format!("-{:x}", at.0));
+    let ended = place.exits(1, &format!("backup restore PLACE --at {}", at.utc()));
+    for part in
+        ["the restore of \"plain\" is not complete", "The same command without --at resumes from here"]
+    {
+        assert!(ended.said.contains(part), "{}", ended.said);
+    }
+}
+
+#[test]
 #[ignore = "long: ./check full runs it"]
 fn each_time_between_backups_has_whole_transfers() {
     let mut place = Place::folder();
