@@ -1,5 +1,6 @@
 //! The readers of a history, on real nodes. `http/history.rs` has those of HTTP.
 
+mod clocks;
 mod command;
 mod dropped;
 mod grpc;

@@ -17,13 +17,23 @@ use crate::fixtures::dynamodb::call;
 use crate::redis::port_of;
 
 /// The file is replaced in one step, because the node reads it for each look at a clock.
-fn set_clocks(cluster: &Cluster, days_ahead: u32) {
+pub fn set_clocks(cluster: &Cluster, days_ahead: u32) {
     let new = cluster.dir.path().join("new clock");
     std::fs::write(&new, format!("+{days_ahead}d\n")).expect("written");
     std::fs::rename(new, cluster.dir.path().join("clock")).expect("renamed");
 }
 
-fn start(library: &str) -> Cluster {
+/// The path of the library. Without it, the test says that it is skipped.
+pub fn faketime() -> Option<String> {
+    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    if Path::new(&library).exists() {
+        return Some(library);
+    }
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), b"SKIPPED: this test needs libfaketime\n");
+    None
+}
+
+pub fn start(library: &str, variables: &[&str]) -> Cluster {
     let mut cluster = Cluster::made(1);
     set_clocks(&cluster, 0);
     let node = &cluster.nodes[0];
@@ -31,7 +41,9 @@ fn start(library: &str) -> Cluster {
     node.configure(&settings, &cluster.bootstrap());
     let log = std::fs::File::create(&node.log).expect("a log");
     let mut command = Command::new("/usr/bin/env");
-    command.args(["QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS=0", "FAKETIME_NO_CACHE=1", "NO_FAKE_STAT=1"]);
+    command
+        .args(["QUORAL_BOOTSTRAP_FOUNDING_WAIT_MS=0", "FAKETIME_NO_CACHE=1", "NO_FAKE_STAT=1"])
+        .args(variables);
     command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", cluster.dir.path().join("clock").display()));
     command.args([&format!("LD_PRELOAD={library}"), BINARY]);
     cluster.nodes[0].start_as(command, log.into());
@@ -56,12 +68,8 @@ fn pass_the_window(cluster: &Cluster, path: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
-    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    if !Path::new(&library).exists() {
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), b"SKIPPED: a window needs libfaketime\n");
-        return;
-    }
-    let cluster = start(&library);
+    let Some(library) = faketime() else { return };
+    let cluster = start(&library, &[]);
     let node = &cluster.nodes[0];
     let ask = |operation: &str, body: &Value| call(node, operation, &body.to_string());
     let mut created = ask(

@@ -1,5 +1,9 @@
 //! Which backup a restore to a time takes for each keyspace.
 
+use quoral::ring::clock_steps::ClockStep;
+use quoral::types::time::WallMs;
+use quoral::version::hlc::Stamp;
+
 use super::{Place, manifest, saved};
 
 /// Each keyspace with the number of its backup, and with a `!` if it gets the time itself.
@@ -69,4 +73,19 @@ async fn a_later_backup_that_is_damaged_or_of_another_cluster_is_not_used() {
     foreign.cluster = "other".into();
     place.add(foreign).await;
     assert_eq!(taken(&place, None, 150).await, "a1");
+}
+
+#[tokio::test]
+async fn backups_that_were_made_while_the_clocks_were_ahead_yield_to_one_that_knows_it() {
+    let place = Place::new();
+    for (number, range) in [(1, (20, 1_090)), (2, (1_090, 1_190))] {
+        let mut misdated = manifest(number, vec![saved(number, "a", Some(range))]);
+        misdated.ended_ms.0 += 1_000;
+        place.add(misdated).await;
+    }
+    let mut right = saved(3, "a", Some((20, 290)));
+    let step = ClockStep { stamp: Stamp::at(WallMs(1_210)), from: WallMs(1_210), to: WallMs(210) };
+    right.changes.as_mut().expect("a history").clock_steps.push(step);
+    place.add(manifest(3, vec![right])).await;
+    assert_eq!(taken(&place, None, 250).await, "a3!");
 }

@@ -1,5 +1,6 @@
 //! Restores from histories: what they contain, and their way through the cluster map.
 
 mod cut;
+mod dating;
 mod map;
 mod ranges;

@@ -32,6 +32,10 @@ impl Totals {
         }
     }
 
+    pub fn get(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
     pub fn extend(&mut self, other: Totals) {
         other.0.into_iter().for_each(|(name, count)| self.add(&name, count));
     }

@@ -296,6 +296,13 @@ fn full_disks_show_as_lag_and_a_switch_off_throws_the_outboxes_away() {
     scene.stage.wait_out(|stage| lags(stage).is_empty().then(|| "there is no lag".into())).unwrap();
     assert!(reader.lag_ms(&mut scene.stage) >= 2_000);
 
+    // The change now seems to be an hour old.
+    for host in &scene.stage.cluster.hosts {
+        host.offset.store(3_600_000, std::sync::atomic::Ordering::Relaxed);
+    }
+    scene.stage.cluster.run_for(2_500);
+    assert!((2_000..60_000).contains(&reader.lag_ms(&mut scene.stage)));
+
     scene.switch_off();
     scene.wait_until_no_outbox();
     scene.stage.wait_out(|stage| (!lags(stage).is_empty()).then(|| "the lag stays".into())).unwrap();

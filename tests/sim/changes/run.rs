@@ -1,7 +1,7 @@
 //! Runs transfers between two keyspaces with histories in a scenario of `tests/sim/cas`. The clients of that scenario write the first
-//! keyspace too, with TTLs and with keys that return after their purge. New volumes and a restore begin during the faults.
+//! keyspace too, with TTLs and with keys that return after their purge. New volumes and restores begin during the faults.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
@@ -35,10 +35,14 @@ const KEYSPACES: [&str; 2] = [KEYSPACE, "stock"];
 /// The beginning of the keys that transfers write.
 const ACCOUNT: &str = "account";
 const ACCOUNTS: u64 = 3;
+const MANY_RESTORES: u64 = 12;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The writes to each of [`KEYSPACES`].
 type Transfers = Rc<RefCell<[Vec<Write>; 2]>>;
+
+/// Each restore that was asked for, by its suffix. It must have what was acknowledged before this time.
+type Asked = Rc<RefCell<BTreeMap<String, u64>>>;
 
 /// Its times count from the start of the clients.
 pub struct Scenario {
@@ -49,7 +53,8 @@ pub struct Scenario {
     reopens_ms: Option<u64>,
     shards: u32,
     new_volumes_ms: Vec<u64>,
-    restores_ms: u64,
+    /// When each restore is asked for. There is at least one.
+    restores_ms: Vec<u64>,
     /// When the clock of the last node jumps a year ahead. A fault of the swarm may set it right before the calm does.
     jumps_ms: Option<u64>,
 }
@@ -74,11 +79,26 @@ pub fn draw(seed: u64) -> Scenario {
         switches_on_ms: sometime(0.35).map(|ms| ms / 2),
         reopens_ms: sometime(0.15).map(|ms| ms / 2),
         new_volumes_ms: (0..3).filter_map(|_| sometime(0.5)).collect(),
-        restores_ms: sometime(1.0).expect("it is certain"),
+        restores_ms: vec![sometime(1.0).expect("it is certain")],
         // A tombstone whose stamp is a year ahead would not be purged within the scenario.
         jumps_ms: sometime(if base.setup.upkeep.purge.is_none() { 0.3 } else { 0.0 }),
         shards: one_of(rng, [1, 2, 4]),
         base,
+    }
+}
+
+/// The histories are open throughout, and the clock jumps early wherever it may.
+pub fn draw_with_many_restores(seed: u64) -> Scenario {
+    let drawn = draw(seed);
+    let scenario::Scenario { lead_ms, chaos_ms, .. } = drawn.base;
+    Scenario {
+        switches_on_ms: None,
+        reopens_ms: None,
+        restores_ms: (1..=MANY_RESTORES)
+            .map(|at| lead_ms + at * (chaos_ms - 1_500) / MANY_RESTORES)
+            .collect(),
+        jumps_ms: (drawn.base.setup.upkeep.purge.is_none() && seed.is_multiple_of(2)).then_some(300),
+        ..drawn
     }
 }
 
@@ -157,11 +177,14 @@ async fn begin_restore(channel: Channel, suffix: &str, at_ms: Option<u64>) -> Re
     RestoresClient::new(channel).begin_restore(request).await.map(drop)
 }
 
-/// Notes when it has first asked, because any attempt may be the one that counts.
-async fn restore_in_chaos(mut following: Following, asked_ms: Rc<Cell<Option<u64>>>) {
+/// Notes when it has first asked, because any attempt may be the one that counts. Each second restore is one to the past.
+async fn restore_in_chaos(number: usize, mut following: Following, asked: Asked) {
+    let suffix = format!("_{number}");
+    let at_ms = (number % 2 == 1).then(|| EPOCH_MS + following.from_ms - 300);
     while let Some(node) = following.next_node().await {
-        asked_ms.set(asked_ms.get().or(Some(now_ms())));
-        let begun = through(node, async |channel| begin_restore(channel, "_now", None).await).await;
+        // A wrong clock may move a time, so only the sum is checked then.
+        asked.borrow_mut().entry(suffix.clone()).or_insert(if at_ms.is_some() { 0 } else { now_ms() });
+        let begun = through(node, async |channel| begin_restore(channel, &suffix, at_ms).await).await;
         if begun.err().is_none_or(|status| status.code() == Code::AlreadyExists) {
             return;
         }
@@ -217,12 +240,21 @@ fn check_restore(
     if sum == 0 { Ok(()) } else { Err(format!("the accounts of the restore {suffix} add up to {sum}")) }
 }
 
+/// A time after the clocks were set right must be restored, with all transfers.
+fn restore_after_wrong_clocks(stage: &mut Stage, transfers: &Transfers) -> Result<(), String> {
+    stage.cluster.run_for(3_000);
+    let (node, asked_ms) = (stage.members()[0], stage.cluster.now_ms());
+    let begin = async move { begin_restore(channel(node), "_after", Some(EPOCH_MS + asked_ms)).await };
+    stage.operator.run(&mut stage.cluster, begin).map_err(|status| format!("no later restore: {status}"))?;
+    check_restore(stage, "_after", asked_ms, transfers)
+}
+
 struct Play<'a> {
     scenario: &'a Scenario,
     run: Run<'a>,
     audits: [Audit; 2],
     transfers: Transfers,
-    restore_asked_ms: Rc<Cell<Option<u64>>>,
+    asked: Asked,
     began_ms: u64,
 }
 
@@ -245,7 +277,7 @@ impl Play<'_> {
             audit.open(stage).expect("there is no fault yet");
         }
         let began_ms = stage.cluster.now_ms();
-        Play { scenario, run, audits, transfers: Rc::default(), restore_asked_ms: Rc::default(), began_ms }
+        Play { scenario, run, audits, transfers: Rc::default(), asked: Rc::default(), began_ms }
     }
 
     fn chaos(&mut self) {
@@ -269,7 +301,10 @@ impl Play<'_> {
             None => {
                 stage.spawn([second.follow(from(0))]);
                 // A restore can't end if its log is closed meanwhile.
-                stage.spawn([restore_in_chaos(from(*restores_ms), self.restore_asked_ms.clone())]);
+                let restores = restores_ms.iter().enumerate();
+                stage.spawn(
+                    restores.map(|(number, ms)| restore_in_chaos(number, from(*ms), self.asked.clone())),
+                );
             }
         }
         let mut jumps_ms = *jumps_ms;
@@ -304,25 +339,31 @@ impl Play<'_> {
 
         let map = stage.cluster.newest_map();
         totals.add("volumes", map.modes.histories.volumes.len() as u64);
-        if let Some(asked_ms) = self.restore_asked_ms.get()
-            && map.keyspace(&format!("{KEYSPACE}_now")).is_some()
-        {
-            totals.add("restores.in_chaos", 1);
-            check_restore(stage, "_now", asked_ms, &self.transfers)?;
+        for (suffix, asked_ms) in self.asked.take() {
+            if map.keyspace(&format!("{KEYSPACE}{suffix}")).is_some() {
+                check_restore(stage, &suffix, asked_ms, &self.transfers)?;
+                totals.add("restores.in_chaos", 1);
+                totals.add("restores.a_year_ahead", u64::from(self.scenario.jumps_ms.is_some()));
+            }
         }
         let histories = &map.modes.histories;
         let earliest = histories.open_logs().filter_map(|(_, log)| histories.earliest_time(log)).max();
-        let at_ms =
-            earliest.expect("the logs are open").0.max(EPOCH_MS + self.began_ms + self.scenario.restores_ms);
+        let at_ms = earliest
+            .expect("the logs are open")
+            .0
+            .max(EPOCH_MS + self.began_ms + self.scenario.restores_ms[0]);
         if at_ms >= EPOCH_MS + stage.cluster.now_ms() {
             return Ok(());
         }
         let node = stage.members()[0];
         let begin = async move { begin_restore(channel(node), "_then", Some(at_ms)).await };
-        let far_ms = EPOCH_MS + stage.cluster.now_ms() + 30_000;
-        let is_misdated = logs.iter().flat_map(|log| &log.changes).any(|change| change.time_ms > far_ms);
         match stage.operator.run(&mut stage.cluster, begin) {
-            Err(status) if is_misdated && status.message().contains("a clock was wrong") => return Ok(()),
+            Err(status)
+                if !histories.clock_steps.is_empty() && status.message().contains("a clock was wrong") =>
+            {
+                totals.add("restores.refused", 1);
+                return restore_after_wrong_clocks(stage, &self.transfers);
+            }
             begun => begun.map_err(|status| format!("no restore: {status}"))?,
         }
         totals.add("restores.of_the_past", 1);

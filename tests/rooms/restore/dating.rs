@@ -1,0 +1,89 @@
+//! The stamp that stands for a time, and the steps of the clocks on which it rests.
+
+use std::time::Duration;
+
+use quoral::history::cut::stamp_at;
+use quoral::history::dating::{Dating, Doubt, Era};
+use quoral::ring::clock_steps::ClockStep;
+use quoral::types::limits::CLOCK_STEPS_MAX;
+use quoral::types::time::WallMs;
+use quoral::version::hlc::Stamp;
+
+const TOLERANCE: Duration = Duration::from_millis(5);
+const NOW: WallMs = WallMs(10_000);
+
+fn stamp(ms: u64) -> Stamp {
+    Stamp::at(WallMs(ms))
+}
+
+fn step(last: u64, from: u64, to: u64) -> ClockStep {
+    ClockStep { stamp: stamp(last), from: WallMs(from), to: WallMs(to) }
+}
+
+/// The changes have a date and a stamp each. Returns how many of them the cut has, whichever way they are shown.
+fn restored(steps: &[ClockStep], changes: &[(u64, u64)], at: u64) -> Result<usize, Doubt> {
+    let cut_of = |changes: Vec<&(u64, u64)>| {
+        let mut dating = Dating::new(WallMs(at), steps, TOLERANCE);
+        for (date, ms) in changes {
+            dating.see(WallMs(*date), stamp(*ms));
+        }
+        dating.cut(NOW)
+    };
+    let cut = cut_of(changes.iter().collect());
+    assert_eq!(cut, cut_of(changes.iter().rev().collect()));
+    cut.map(|cut| changes.iter().filter(|(_, ms)| stamp(*ms) <= cut).count())
+}
+
+#[test]
+fn without_a_change_the_cut_is_the_time_itself() {
+    assert_eq!(Dating::new(WallMs(7), &[], TOLERANCE).cut(NOW), Ok(stamp_at(WallMs(7), Stamp(0))));
+}
+
+#[test]
+fn clocks_that_were_ahead_cost_only_the_times_of_the_fault_and_those_that_it_has_shown() {
+    // From 200 to 300 they were ahead by 1 000.
+    let changes = [(100, 100), (150, 150), (1_210, 1_210), (1_290, 1_290), (400, 1_301), (2_000, 2_000)];
+    let (ahead, back) = (step(200, 200, 1_200), step(1_300, 1_300, 300));
+    for steps in [&[ahead, back][..], &[back]] {
+        for (at, count) in [(120, 1), (300, 4), (399, 4), (400, 5), (1_199, 5), (1_301, 5), (2_000, 6)] {
+            assert_eq!(restored(steps, &changes, at), Ok(count), "{at} {steps:?}");
+        }
+        assert_eq!(restored(steps, &changes, 1_250), Err(Doubt::Twice(back)));
+    }
+    assert_eq!(restored(&[ahead, back], &changes, 170), Ok(2));
+    assert_eq!(restored(&[ahead, back], &changes, 250), Err(Doubt::Jump(ahead)));
+    assert_eq!(restored(&[back], &changes, 250), Err(Doubt::Misdated(WallMs(1_210))));
+}
+
+#[test]
+fn a_fault_that_has_lasted_longer_than_the_clocks_were_off_has_no_true_time() {
+    let steps = [step(200, 200, 300), step(900, 900, 800)];
+    assert_eq!(restored(&steps, &[(500, 500)], 450), Err(Doubt::Jump(steps[0])));
+}
+
+#[test]
+fn changes_that_are_dated_behind_do_not_count_for_an_earlier_time() {
+    // From 2 000 to 2 100 the clocks were behind by 1 500.
+    let steps = [step(1_800, 2_000, 500), step(1_801, 600, 2_100)];
+    let changes = [(100, 100), (1_800, 1_800), (550, 1_801), (2_200, 2_200)];
+    for (at, count) in [(1_000, 1), (1_900, 2), (2_100, 3)] {
+        assert_eq!(restored(&steps, &changes, at), Ok(count), "{at}");
+    }
+    assert_eq!(restored(&steps, &changes, 2_050), Err(Doubt::Jump(steps[1])));
+    assert_eq!(Era::for_reader(&steps, WallMs(1_000)).end, Some(steps[0]));
+    assert_eq!(Era::for_reader(&steps, WallMs(2_050)).end, Some(steps[1]));
+}
+
+#[test]
+fn wrong_dates_without_a_step_are_refused() {
+    assert_eq!(restored(&[], &[(20_000, 20_000)], 500), Err(Doubt::Misdated(WallMs(20_000))));
+    assert_eq!(restored(&[], &[(900, 900), (100, 901)], 500), Err(Doubt::Misdated(WallMs(900))));
+}
+
+#[test]
+fn no_time_is_placed_before_a_full_list_of_steps() {
+    let steps =
+        Vec::from_iter((1..=CLOCK_STEPS_MAX as u64).map(|at| step(100 * at, 100 * at, 100 * at + 10)));
+    assert_eq!(restored(&steps[1..], &[], 50), Ok(0));
+    assert!(restored(&steps, &[], 50).is_err());
+}
