@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
 use crate::dynamodb::table::Table;
 use crate::history::cut::stamp_at;
-use crate::ring::clock_steps::ClockStep;
+use crate::ring::histories::ClockStep;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
 use crate::types::limits::{ACCESS_BYTES, N_MAX, NAME_BYTES};

@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use super::cut::stamp_at;
-use crate::ring::clock_steps::ClockStep;
+use crate::ring::histories::ClockStep;
 use crate::types::limits::CLOCK_STEPS_MAX;
 use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;

@@ -18,7 +18,7 @@ use super::page::Page;
 use super::search::Place;
 use super::waiters::{WaiterId, Waiters};
 use crate::machine::Machine;
-use crate::ring::clock_steps::ClockStep;
+use crate::ring::histories::ClockStep;
 use crate::ring::partition::Partitions;
 use crate::types::key::Key;
 use crate::types::limits::{

@@ -6,25 +6,11 @@
 //! 1. The stamps of the steps grow, so each names the era that it begins. The era before the first step has the stamp 0.
 //! 2. There are at most [`CLOCK_STEPS_MAX`]. Once there are so many, older ones are forgotten, and no window begins before the first.
 
-use serde::{Deserialize, Serialize};
-
-use super::histories::{Histories, LogState};
+use super::histories::{ClockStep, Histories, LogState};
 use super::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::limits::CLOCK_STEPS_MAX;
-use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
-
-/// One jump. It is stored in the map and in the manifests of backups.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ClockStep {
-    /// The greatest stamp of the era before it.
-    pub stamp: Stamp,
-    /// The last time that the clocks are known to have shown before it.
-    pub from: WallMs,
-    /// The time at which it was noted.
-    pub to: WallMs,
-}
 
 impl ClockStep {
     pub fn is_back(self) -> bool {

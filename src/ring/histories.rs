@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::clock_steps::ClockStep;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
@@ -38,6 +37,17 @@ pub struct Histories {
     pub upkeep: Option<(MapVersion, MapVersion)>,
     /// The oldest first.
     pub clock_steps: Vec<ClockStep>,
+}
+
+/// A jump of the cluster's time (`src/ring/clock_steps.rs`). The manifests of backups store it too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ClockStep {
+    /// The greatest stamp of the era before it.
+    pub stamp: Stamp,
+    /// The last time that the clocks are known to have shown before it.
+    pub from: WallMs,
+    /// The time at which it was noted.
+    pub to: WallMs,
 }
 
 /// An internal keyspace with the pages that all logs have filed in a quarter of the window.

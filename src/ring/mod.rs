@@ -43,7 +43,7 @@ mod access_checks;
 mod addresses;
 pub mod aside;
 pub mod candidacy;
-pub mod clock_steps;
+mod clock_steps;
 pub mod decree;
 mod flow;
 mod format;

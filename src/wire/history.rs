@@ -3,8 +3,7 @@
 use crate::api::expires_for_wire;
 use crate::api::history::{HistoriesView, LogView};
 use crate::proto;
-use crate::ring::clock_steps::ClockStep;
-use crate::ring::histories::{Histories, Log, LogState};
+use crate::ring::histories::{ClockStep, Histories, Log, LogState};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::LogId;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::History;
 use crate::history::lookout::{Lookout, Reading};
 use crate::node::consensus::Consensus;
-use crate::ring::clock_steps::ClockStep;
+use crate::ring::histories::ClockStep;
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Failure;
 use crate::types::limits::CLOCK_STEP_MIN;

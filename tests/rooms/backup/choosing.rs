@@ -1,6 +1,6 @@
 //! Which backup a restore to a time takes for each keyspace.
 
-use quoral::ring::clock_steps::ClockStep;
+use quoral::ring::histories::ClockStep;
 use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
 

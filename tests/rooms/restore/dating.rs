@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quoral::history::cut::stamp_at;
 use quoral::history::dating::{Dating, Doubt, Era};
-use quoral::ring::clock_steps::ClockStep;
+use quoral::ring::histories::ClockStep;
 use quoral::types::limits::CLOCK_STEPS_MAX;
 use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;

@@ -1,7 +1,6 @@
 //! A restore in the cluster map: its beginning, its stages, rival runners, and what is dropped meanwhile.
 
-use quoral::ring::clock_steps::ClockStep;
-use quoral::ring::histories::HistoryUpdate;
+use quoral::ring::histories::{ClockStep, HistoryUpdate};
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::{IndexChange, ModesUpdate};
