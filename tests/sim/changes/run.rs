@@ -9,17 +9,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quoral::history::cut::stamp_at;
 use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::restores_client::RestoresClient;
 use quoral::proto::{self, Sibling, transact_action::Kind};
 use quoral::storage::schema;
+use quoral::types::time::WallMs;
+use quoral::version::hlc::Stamp;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::audit::{Audit, Following, scan, switch, through};
-use super::checker::{Effect, Logged, Write, number_in, stamp_of, value_of};
+use super::checker::{Effect, Logged, Rows, Write, number_in, stamp_of, value_of};
 use crate::cas::client::{Client, KEYSPACE};
 use crate::cas::history::{Action, Answer, Operation};
 use crate::cas::run::{Played, Run};
@@ -214,7 +217,8 @@ fn check_restore(
     suffix: &str,
     asked_ms: u64,
     transfers: &Transfers,
-) -> Result<(), String> {
+) -> Result<Vec<Rows>, String> {
+    let mut copies = Vec::new();
     let targets = KEYSPACES.map(|source| format!("{source}{suffix}"));
     stage.wait_out(|stage| {
         let is_over = |node: usize| {
@@ -236,8 +240,26 @@ fn check_restore(
         if let Some(write) = due.find(|write| rows.get(&write.key).map(|row| row.stamp) < write.stamp) {
             return Err(format!("{target}, restored at {asked_ms} ms, lacks {write:?}: {rows:?}"));
         }
+        copies.push(rows);
     }
-    if sum == 0 { Ok(()) } else { Err(format!("the accounts of the restore {suffix} add up to {sum}")) }
+    if sum == 0 { Ok(copies) } else { Err(format!("the accounts of the restore {suffix} add up to {sum}")) }
+}
+
+/// The accounts must have each change whose stamp is up to the time, and none after the last change that is dated up to it.
+fn check_time(logs: &[Logged], copies: &[Rows], at_ms: u64, window: Stamp) -> Result<(), String> {
+    let least = stamp_at(WallMs(at_ms), window).0;
+    let dated = logs.iter().flat_map(|log| &log.changes).filter(|change| change.time_ms <= at_ms);
+    let most = dated.map(|change| stamp_of(&change.new)).fold(least, u64::max);
+    for (log, rows) in logs.iter().zip(copies) {
+        for change in log.changes.iter().filter(|change| change.key.starts_with(ACCOUNT.as_bytes())) {
+            let stamp = stamp_of(&change.new);
+            let is_restored = rows.get(&change.key).is_some_and(|row| row.stamp >= stamp);
+            if (stamp <= least && !is_restored) || (stamp > most && is_restored) {
+                return Err(format!("the restore to {at_ms} is wrong about {change:?}: {rows:?}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A time after the clocks were set right must be restored, with all transfers.
@@ -246,7 +268,7 @@ fn restore_after_wrong_clocks(stage: &mut Stage, transfers: &Transfers) -> Resul
     let (node, asked_ms) = (stage.members()[0], stage.cluster.now_ms());
     let begin = async move { begin_restore(channel(node), "_after", Some(EPOCH_MS + asked_ms)).await };
     stage.operator.run(&mut stage.cluster, begin).map_err(|status| format!("no later restore: {status}"))?;
-    check_restore(stage, "_after", asked_ms, transfers)
+    check_restore(stage, "_after", asked_ms, transfers).map(drop)
 }
 
 struct Play<'a> {
@@ -367,7 +389,12 @@ impl Play<'_> {
             begun => begun.map_err(|status| format!("no restore: {status}"))?,
         }
         totals.add("restores.of_the_past", 1);
-        check_restore(stage, "_then", 0, &self.transfers)
+        let copies = check_restore(stage, "_then", 0, &self.transfers)?;
+        let window = histories.open_logs().filter_map(|(_, log)| histories.earliest(log)).max();
+        if histories.clock_steps.is_empty() {
+            check_time(&logs, &copies, at_ms, window.expect("the logs are open"))?;
+        }
+        Ok(())
     }
 }
 
