@@ -12,6 +12,8 @@ pub mod serve;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::global::{Caller, Global, block_on};
@@ -182,6 +184,13 @@ impl Cli {
             other_tools::add_tip(error, &Cli::command(), arguments)
         })?;
         let mut cli = Cli::from_arg_matches(&matches)?;
+        // A keyspace from a variable or from the shell is meant for other verbs.
+        if let Verb::History(verb) = &cli.verb
+            && matches.value_source("keyspace") == Some(ValueSource::CommandLine)
+        {
+            let message = format!("--keyspace: can't be used here, because {}\n", verb.scope());
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+        }
         if let Some(shell) = shell {
             cli.global.inherit(shell, &matches);
         }

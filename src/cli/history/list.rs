@@ -1,18 +1,22 @@
 //! `history list`: the histories of all keyspaces, also those that were switched off and are not dropped yet.
 
-use crate::cli::client::Histories;
+use crate::cli::client::{Client, Histories};
 use crate::cli::columns::{self, show_size};
 use crate::cli::global::Global;
-use crate::cli::output::{self, CliResult, Exit, Op};
+use crate::cli::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto::{HistoriesStatus, HistoryInfo, ListHistoriesRequest};
 use crate::report::histories;
 use crate::report::status::words::how_long;
 use crate::types::time::WallMs;
 use crate::types::units::{self, TIMES};
 
-pub async fn run(global: &Global) -> CliResult {
+pub async fn ask(client: &Client) -> Result<HistoriesStatus, CliError> {
     let send = |mut histories: Histories, request| async move { histories.list_histories(request).await };
-    let all = global.client()?.call_with(Op::Read, ListHistoriesRequest {}, send).await?;
+    client.call_with(Op::Read, ListHistoriesRequest {}, send).await
+}
+
+pub async fn run(global: &Global) -> CliResult {
+    let all = ask(&global.client()?).await?;
     if global.json() {
         output::print_json(&histories::to_json(&all))?;
     } else if all.histories.is_empty() {

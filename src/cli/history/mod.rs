@@ -32,6 +32,20 @@ pub enum HistoryVerb {
 }
 
 impl HistoryVerb {
+    /// Says why the verb takes no `--keyspace`.
+    pub fn scope(&self) -> &'static str {
+        match self {
+            HistoryVerb::Show(_) => {
+                "the keyspace is the first argument: `quoral history show KEYSPACE [KEY]`"
+            }
+            HistoryVerb::List => "the list has the histories of all keyspaces",
+            HistoryVerb::Keep(_) => "all keyspaces have the same window",
+            HistoryVerb::Restore(_) => {
+                "the keyspaces are arguments: `quoral history restore KEYSPACE --as NAME`"
+            }
+        }
+    }
+
     pub fn run(self, global: &Global) -> CliResult {
         match self {
             HistoryVerb::Show(args) => block_on(args.run(global)),

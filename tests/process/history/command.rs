@@ -9,8 +9,9 @@ use quoral::wire::history_cursor;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::dropped::faketime;
 use super::{objects, started};
-use crate::cluster::{BINARY, Cluster, READY_WITHIN, eventually, in_one_line, wait_for_end};
+use crate::cluster::{BINARY, Cluster, READY_WITHIN, eventually, in_one_line, said, wait_for_end};
 use crate::feed::quoral;
 
 /// The cursor in the last note of a command.
@@ -102,6 +103,8 @@ async fn errors_lead_to_the_next_step() {
     fails(2, "keyspace update shop --history --no-history", "--no-history");
     fails(2, "history keep 59m", "from 1h to 35d");
     fails(2, "history keep 36d", "from 1h to 35d");
+    fails(2, "history keep 1h --keyspace shop", "all keyspaces have the same window");
+    fails(2, "--keyspace shop history show a", "the first argument");
 
     shop.put("a", "1").await.expect("a put");
     let cursor = cursor_in(&quoral(&cluster, 0, "history show shop"));
@@ -126,7 +129,26 @@ async fn a_history_outlives_its_keyspace_and_tells_a_consumer_of_its_end() {
     let run = |command: &str| quoral(&cluster, 0, command);
     let cursor = cursor_in(&run("history show shop"));
     shop.put("a", "1").await.expect("a put");
-    run("history keep 3d");
+    run("history keep 2h");
+    assert!(run("history keep 3d").contains("of all keyspaces are kept for 3d; the window was 2h"));
+    if let Some(library) = faketime() {
+        // For these commands, the history is five hours old.
+        let keep = |words: &[&str]| {
+            let mut command = Command::new(BINARY);
+            command.args(["history", "keep"]).args(words).env_clear();
+            command.envs([
+                ("LD_PRELOAD", library.as_str()),
+                ("FAKETIME", "+5h"),
+                ("QUORAL_KEYSPACE", "shop"),
+            ]);
+            command.env("QUORAL_ENDPOINTS", cluster.nodes[0].client.to_string()).env("QUORAL_TIMEOUT", "15s");
+            said(&command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").output().expect("quoral runs"))
+        };
+        assert!(keep(&["4h"]).contains("add --yes to confirm"));
+        assert!(keep(&["6h"]).contains("the window was 3d"));
+        assert!(keep(&["4h", "--yes"]).contains("the window was 6h"));
+        assert!(keep(&["3d"]).contains("the window was 4h"));
+    }
     let listed = objects(&run("history list -o json")).remove(0);
     let history = &listed["histories"][0];
     assert_eq!((&listed["window_ms"], &history["state"]), (&json!(259_200_000), &json!("open")));
