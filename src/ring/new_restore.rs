@@ -18,7 +18,7 @@ use crate::types::ids::{KeyspaceId, LogId, MapVersion};
 use crate::types::index::{Index, IndexId};
 use crate::types::limits::RESTORE_KEYSPACES;
 use crate::types::log_position::LogPosition;
-use crate::types::policy::{Keyspace, check_long_name};
+use crate::types::policy::{Conflicts, Keyspace, check_long_name};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
@@ -58,8 +58,11 @@ pub enum RestoreError {
     )]
     Outside { keyspace: String, at: WallMs, earliest: WallMs, latest: WallMs },
     /// It also counts as none while it is still being switched on.
-    #[error("keyspace: {0:?} has no history, or it is not switched on completely yet")]
-    NoHistory(String),
+    #[error("keyspace: {keyspace:?} {lack}")]
+    NoHistory { keyspace: String, lack: String },
+    /// Its history can still be read, but the records are gone that a restore starts from.
+    #[error("keyspace: {0:?} was dropped, so only a backup can restore it: see `quoral backup restore --at`")]
+    Dropped(String),
     #[error("keyspace: there is a keyspace {0:?} already, and a restore never overwrites one")]
     Exists(String),
     /// The target is being filled by another restore.
@@ -102,17 +105,33 @@ impl RestoreRequest {
             check_long_name("source", source)?;
             check_long_name("target", target)?;
             if !names.insert(source) {
-                return Err(Invalid::new("keyspaces", format!("name the source {source:?} twice")));
+                return Err(Invalid::new("keyspaces", format!("the source {source:?} is named twice")));
             }
         }
         if BTreeSet::from_iter(self.keyspaces.iter().map(|of| &of.target)).len() < names.len() {
-            return Err(Invalid::new("keyspaces", "name a target twice"));
+            return Err(Invalid::new("keyspaces", "a target is named twice"));
         }
         Ok(())
     }
 }
 
 impl ClusterMap {
+    /// Says why a keyspace has no history that is `Open`, and what to do. The text follows the name of the keyspace.
+    pub fn history_lack(&self, keyspace: &Keyspace) -> String {
+        let name = &keyspace.name;
+        match keyspace.conflicts {
+            Conflicts::Cas if self.modes.histories.open_log(keyspace.id).is_some() => {
+                "has a history that is still being switched on: wait until `quoral history list` shows it as open".into()
+            }
+            Conflicts::Cas => {
+                format!("has no history now: `quoral keyspace update {name} --history` keeps its changes from now on")
+            }
+            Conflicts::Lww | Conflicts::Siblings => {
+                "has no history: only a `cas` keyspace can have one, but `quoral watch` and `quoral backup` work for all".into()
+            }
+        }
+    }
+
     /// The running restore that a repeated request means. A request without a time fits any time.
     pub fn restore_like(&self, request: &RestoreRequest) -> Option<MapVersion> {
         let is_like = |restore: &Restore| {
@@ -138,9 +157,13 @@ impl ClusterMap {
         let histories = &self.modes.histories;
         let mut logs = Vec::new();
         for RestoreOf { source, target, .. } in &request.keyspaces {
-            let keyspace = self.keyspace(source).ok_or_else(|| RestoreError::Unknown(source.clone()))?;
+            let keyspace = self.keyspace(source).ok_or_else(|| match histories.newest_log_named(source) {
+                Some(_) => RestoreError::Dropped(source.clone()),
+                None => RestoreError::Unknown(source.clone()),
+            })?;
             self.check_free(target)?;
-            let no_history = || RestoreError::NoHistory(source.clone());
+            let no_history =
+                || RestoreError::NoHistory { keyspace: source.clone(), lack: self.history_lack(keyspace) };
             let (id, log) = histories.open_log(keyspace.id).ok_or_else(no_history)?;
             let earliest = histories.earliest_time(log).ok_or_else(no_history)?;
             if let Some(at) = request.at.filter(|at| !(earliest..=now).contains(at)) {

@@ -1,5 +1,7 @@
 //! The cursor of `quoral history show` and of HTTP: one position for each shard that is read, as a text that needs no escapes in a URL
 //! or a shell. It ends in a checksum, because a cursor that was cut off or mistyped must not name other positions.
+//!
+//! A reader of one key passes the changes of the other keys in its shard. So its cursor has a hash of that key, and fits no other.
 
 use std::collections::BTreeSet;
 
@@ -14,38 +16,74 @@ fn checksum(text: &str) -> String {
     format!("{:08x}", u32::from_be_bytes(hash::of(text.as_bytes())))
 }
 
-/// The positions must be of one log. Their order is kept.
-pub fn write(positions: &[HistoryPosition]) -> String {
-    let one = |at: &HistoryPosition| format!("{}.{}.{}.{}", at.shard, at.volume, at.page, at.place);
-    let log = positions.first().map_or(0, |at| at.log);
-    let text = format!("{MARKER}{log}_{}", Vec::from_iter(positions.iter().map(one)).join("_"));
-    format!("{text}_{}", checksum(&text))
+fn key_hash(key: &[u8]) -> u64 {
+    u64::from_be_bytes(hash::of(key))
 }
 
-/// Returns at least one position. All are of one log, and of different shards.
-pub fn read(text: &str) -> Option<Vec<HistoryPosition>> {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cursor {
+    pub log: u64,
+    /// `None` if its reader has got the changes of all keys.
+    key_hash: Option<u64>,
+    /// They are of different shards. Without any, the cursor means the oldest change that is kept.
+    pub positions: Vec<HistoryPosition>,
+}
+
+/// The positions must be of one log. Their order is kept. An empty `key` means all keys.
+pub fn write(positions: &[HistoryPosition], key: &[u8]) -> String {
+    let one = |at: &HistoryPosition| format!("_{}.{}.{}.{}", at.shard, at.volume, at.page, at.place);
+    let log = positions.first().map_or(0, |at| at.log);
+    let key = if key.is_empty() { String::new() } else { format!("k{:016x}", key_hash(key)) };
+    sealed(&format!("{MARKER}{log}{key}{}", String::from_iter(positions.iter().map(one))))
+}
+
+/// The cursor of the oldest change that a log keeps. It reaches a history whose name a newer one has taken.
+pub fn start_of(log: u64) -> String {
+    sealed(&format!("{MARKER}{log}"))
+}
+
+fn sealed(text: &str) -> String {
+    format!("{text}_{}", checksum(text))
+}
+
+pub fn read(text: &str) -> Option<Cursor> {
     let (checked, _) = text.rsplit_once('_').filter(|(checked, sum)| checksum(checked) == *sum)?;
-    let (log, positions) = checked.strip_prefix(MARKER)?.split_once('_')?;
+    let mut parts = checked.strip_prefix(MARKER)?.split('_');
+    let head = parts.next()?;
+    let (log, key_hash) = match head.split_once('k') {
+        Some((log, hex)) => (log, Some(u64::from_str_radix(hex, 16).ok()?)),
+        None => (head, None),
+    };
     let log = log.parse::<u64>().ok().filter(|log| *log > 0)?;
     let one = |text: &str| {
         let numbers: Vec<u32> = text.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
         let [shard, volume, page, place] = numbers[..] else { return None };
         Some(HistoryPosition { log, shard, volume, page, place })
     };
-    let positions: Vec<HistoryPosition> = positions.split('_').map(one).collect::<Option<_>>()?;
+    let positions: Vec<HistoryPosition> = parts.map(one).collect::<Option<_>>()?;
     let shards: BTreeSet<u32> = positions.iter().map(|at| at.shard).collect();
-    (shards.len() == positions.len()).then_some(positions)
+    (shards.len() == positions.len()).then_some(Cursor { log, key_hash, positions })
 }
 
-/// Takes the positions of the `chosen` shards from a cursor. It fails if one is missing, because its changes would be skipped.
-pub fn of_shards(
-    field: &str,
-    mut cursor: Vec<HistoryPosition>,
-    chosen: &[u32],
-) -> Result<Vec<HistoryPosition>, Invalid> {
-    cursor.retain(|at| chosen.contains(&at.shard));
-    if cursor.len() < chosen.len() {
-        return Err(Invalid::new(field, "is the cursor of one key; give that key again"));
+impl Cursor {
+    /// The positions for a reader of `key`, which is in the `chosen` shards. It fails if that reader would skip changes.
+    pub fn positions_for(
+        &self,
+        field: &str,
+        key: &[u8],
+        chosen: &[u32],
+    ) -> Result<Vec<HistoryPosition>, Invalid> {
+        if self.key_hash.is_some_and(|hash| hash != key_hash(key)) {
+            return Err(Invalid::new(field, "is the cursor of one key, and works only with that same key"));
+        }
+        let positions =
+            Vec::from_iter(self.positions.iter().copied().filter(|at| chosen.contains(&at.shard)));
+        if positions.len() < chosen.len() {
+            return Err(Invalid::new(
+                field,
+                "lacks a shard of this history, so another cluster has given it",
+            ));
+        }
+        Ok(positions)
     }
-    Ok(cursor)
 }

@@ -138,7 +138,7 @@ def test_a_bad_restore_creates_nothing(clients, source, kind, words, parameters)
 
 def test_a_restore_never_overwrites_a_table(clients, source, table):
     for target in (table, source):
-        with refused("TableAlreadyExistsException", target.name):
+        with refused("TableAlreadyExistsException", f"Table already exists: {target.name}"):
             begin_restore(clients, source, target, **LATEST)
     assert table.items() == []
 

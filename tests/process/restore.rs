@@ -172,7 +172,7 @@ async fn a_restore_that_is_refused_creates_nothing() {
         (2, "shop default --suffix 2", "has no history"),
         (2, "shop shop --suffix 2", "twice"),
         (2, "shop --as 'a b'", "target"),
-        (1, "shop nothing --suffix 2", "\"nothing\""),
+        (3, "shop nothing --suffix 2", "\"nothing\""),
         (2, "shop", "--suffix or --as"),
         (2, "shop orders --as x", "only one keyspace"),
         (2, "shop --as x --at 14:03", "with its zone"),

@@ -7,8 +7,10 @@ use crate::cli::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto::{HistoriesStatus, HistoryInfo, ListHistoriesRequest};
 use crate::report::histories;
 use crate::report::status::words::how_long;
+use crate::text::escape::printable;
 use crate::types::time::WallMs;
 use crate::types::units::{self, TIMES};
+use crate::wire::history_cursor;
 
 pub async fn ask(client: &Client) -> Result<HistoriesStatus, CliError> {
     let send = |mut histories: Histories, request| async move { histories.list_histories(request).await };
@@ -18,13 +20,28 @@ pub async fn ask(client: &Client) -> Result<HistoriesStatus, CliError> {
 pub async fn run(global: &Global) -> CliResult {
     let all = ask(&global.client()?).await?;
     if global.json() {
-        output::print_json(&histories::to_json(&all))?;
+        let mut json = histories::to_json(&all);
+        for (index, of) in all.histories.iter().enumerate() {
+            json["histories"][index]["start_cursor"] = history_cursor::start_of(of.log).into();
+        }
+        output::print_json(&json)?;
     } else if all.histories.is_empty() {
         output::note("no keyspace has a history; `quoral keyspace update NAME --history` begins one");
     } else {
-        output::print(table(&all.histories) + &histories::enabling_lines(&all) + &size_line(&all) + "\n")?;
+        let closed = all.histories.iter().filter(|of| of.state == "closed");
+        let ended = String::from_iter(closed.map(|of| ended_line(of) + "\n"));
+        output::print(
+            table(&all.histories) + &histories::enabling_lines(&all) + &ended + &size_line(&all) + "\n",
+        )?;
     }
     Ok(Exit::Done)
+}
+
+/// Says how to read a history that has ended. Its name alone may mean a newer one.
+pub fn ended_line(of: &HistoryInfo) -> String {
+    let (name, began) = (&of.keyspace, WallMs(of.created_ms).utc());
+    let command = format!("quoral history show {name} --from {}", history_cursor::start_of(of.log));
+    printable(&format!("to read the ended history of {name} that began at {began}, run `{command}`"))
 }
 
 /// `status` has this line too.

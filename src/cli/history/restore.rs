@@ -15,6 +15,7 @@ use crate::cli::global::Global;
 use crate::cli::outage::Outage;
 use crate::cli::output::{self, CliError, CliResult, Exit, Op};
 use crate::cli::progress::{Progress, thousands};
+use crate::cli::request::not_found;
 use crate::dynamodb::table::Table;
 use crate::proto::{
     BeginRestoreRequest, ListKeyspacesRequest, ListKeyspacesResponse, ListRestoresRequest, Restore,
@@ -78,11 +79,14 @@ fn state(restore: &Restore) -> String {
         format!("failed: {}", restore.problem)
     } else if restore.copied_partitions < restore.partitions {
         format!(
-            "{items} items in {} of {} partitions are copied",
+            "{items} unchanged items in {} of {} partitions are copied",
             restore.copied_partitions, restore.partitions
         )
     } else {
-        format!("{items} items are copied, and {} later changes undone", thousands(restore.read_changes))
+        let changes = thousands(restore.read_changes);
+        format!(
+            "{items} unchanged items are copied, and {changes} changes are read to set the other items back"
+        )
     }
 }
 
@@ -201,7 +205,8 @@ impl RestoreArgs {
         // The node files all waiting changes before it answers.
         let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
-        let begun = patient.client()?.call_with(Op::Write, request, send).await?.restore.unwrap_or_default();
+        let begun = patient.client()?.call_with(Op::Write, request, send).await.map_err(not_found)?;
+        let begun = begun.restore.unwrap_or_default();
         let client = global.client()?;
         wait_for(&client, &begun).await?;
         if global.json() {
@@ -211,6 +216,10 @@ impl RestoreArgs {
                 output::note(format!("{target} has what {source} had at {}", WallMs(begun.at_ms).utc()));
             }
         }
+        output::note(format!(
+            "there is no history of {} yet; `quoral keyspace update NAME --history` begins one",
+            targets(&begun)
+        ));
         tell_of_ttl(&client, &begun).await;
         Ok(Exit::Done)
     }

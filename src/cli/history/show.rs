@@ -15,6 +15,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lines::Lines;
+use super::list;
 use super::merge::Merge;
 use super::shards;
 use crate::cli::backup::times::parse_moment;
@@ -33,7 +34,7 @@ use crate::types::key::check_partition_key;
 use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 use crate::wire::history::read_position;
-use crate::wire::history_cursor;
+use crate::wire::history_cursor::{self, Cursor};
 
 /// How long `--follow` waits at the end of all shards, and after an error.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -41,7 +42,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Print the changes of a keyspace or of one key, with the old and the new value.
 ///
-/// Exits 8 if the changes after the cursor are no longer kept, or were never kept because the history was switched off.
+/// Exits 8 if the changes after the cursor are no longer kept, and after the last change of a history that has ended.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral history show orders --from 10m
@@ -83,7 +84,7 @@ enum Begin {
     Oldest,
     Now,
     Time(WallMs),
-    Cursor(Vec<HistoryPosition>),
+    Cursor(Cursor),
 }
 
 /// An empty variable in a script is refused, because any meaning would repeat or skip changes.
@@ -105,11 +106,12 @@ fn parse_from(text: &str) -> Result<Begin, String> {
 
 /// Returns the positions in the shards of `ends`. One beyond its end would make a history look quiet.
 fn check_cursor(
-    cursor: &[HistoryPosition],
+    cursor: &Cursor,
+    key: &[u8],
     ends: &[HistoryPosition],
 ) -> Result<Vec<HistoryPosition>, CliError> {
     let chosen: Vec<u32> = ends.iter().map(|end| end.shard).collect();
-    let from = history_cursor::of_shards("--from", cursor.to_vec(), &chosen)?;
+    let from = cursor.positions_for("--from", key, &chosen)?;
     let is_beyond = |at: &HistoryPosition| {
         ends.iter().any(|end| end.shard == at.shard && read_position(*end) < read_position(*at))
     };
@@ -169,7 +171,7 @@ impl ShowArgs {
             key = numbers.partition_key(&key);
         }
         let plan = self.plan(&client, key).await.map_err(not_found)?;
-        self.tell_beginning(&plan.history);
+        self.tell_beginning(&client, &plan.history).await;
         let lines = Lines { keys: KeyFormat::new(numbers), is_json: global.json() };
         let client = if self.follow { client.knowing_all_nodes().await? } else { client };
         if self.print(&client, &plan, &lines, stdout).await? {
@@ -180,7 +182,7 @@ impl ShowArgs {
 
     /// It drains before it seeks, so that a change which is filed late is judged by its time too.
     async fn plan(&self, client: &Client, key: Bytes) -> Result<Plan, CliError> {
-        let log = if let Begin::Cursor(cursor) = &self.from { cursor[0].log } else { 0 };
+        let log = if let Begin::Cursor(cursor) = &self.from { cursor.log } else { 0 };
         let named = HistoryShards { keyspace: self.name.clone(), log, key: key.clone() };
         let (ends, undrained) = match shards::drain(client, named.clone()).await {
             Ok(ends) => (ends, None),
@@ -196,16 +198,16 @@ impl ShowArgs {
         }
         let found = HistoryShards { log: history.log, ..named };
         let from = match &self.from {
-            Begin::Oldest => shards::seek(client, found, None).await?.positions,
             Begin::Now => ends.clone(),
             Begin::Time(time) => shards::seek(client, found, Some(Start::TimeMs(time.0))).await?.positions,
-            Begin::Cursor(cursor) => check_cursor(cursor, &ends)?,
+            Begin::Cursor(cursor) if !cursor.positions.is_empty() => check_cursor(cursor, &key, &ends)?,
+            Begin::Oldest | Begin::Cursor(_) => shards::seek(client, found, None).await?.positions,
         };
         Ok(Plan { history, key, from, ends, undrained })
     }
 
     /// Without these notes, changes that were not kept would look like a quiet keyspace.
-    fn tell_beginning(&self, history: &HistoryInfo) {
+    async fn tell_beginning(&self, client: &Client, history: &HistoryInfo) {
         if history.state == "enabling" {
             note(
                 "quoral: the history is still being switched on, so changes may be missing: see `quoral history list`",
@@ -214,10 +216,15 @@ impl ShowArgs {
         let earliest = WallMs(history.earliest_ms.unwrap_or(history.created_ms));
         if matches!(self.from, Begin::Time(time) if time < earliest) {
             note(format!("quoral: the history begins at {}", earliest.utc()));
+            // The reader may lack the right to list them.
+            let all = list::ask(client).await.unwrap_or_default().histories;
+            for earlier in all.iter().filter(|of| of.keyspace == history.keyspace && of.log < history.log) {
+                note(format!("quoral: {}", list::ended_line(earlier)));
+            }
         }
     }
 
-    /// Returns whether it has reached the end, and not the limit.
+    /// Returns whether it has reached the end. At the limit, only the end of a closed history counts.
     async fn print(
         &self,
         client: &Client,
@@ -235,14 +242,14 @@ impl ShowArgs {
                 output::stdout_result(lines.write_change(&mut text, &change))?;
                 left -= 1;
             }
-            let cursor = history_cursor::write(&merge.cursor());
+            let cursor = history_cursor::write(&merge.cursor(), &plan.key);
             // The cursor also moves without changes, and an old one leaves the window.
             if self.cursors && stdout.cursor() != cursor.as_bytes() {
                 output::stdout_result(lines.write_cursor(&mut text, &cursor))?;
             }
             stdout.print(text, cursor.into()).await?;
             if left == 0 {
-                return Ok(false);
+                return Ok(plan.history.state == "closed" && merge.is_at_end());
             }
             if merge.is_at_end() {
                 if !self.follow || merge.is_closed() {
@@ -305,13 +312,10 @@ impl ShowArgs {
 
     /// Says what the printed changes lack.
     fn finish(&self, Plan { history, undrained, .. }: Plan) -> Result<(), CliError> {
+        // A consumer would otherwise take this for a quiet keyspace, for ever.
         if self.follow || history.state == "closed" {
             let ended = "the history ends here, because it was switched off or its keyspace was dropped";
-            // A consumer would otherwise take this for a quiet keyspace, for ever.
-            if self.follow || matches!(self.from, Begin::Cursor(_)) {
-                return Err(CliError::new(Exit::Gap, ended));
-            }
-            note(format!("quoral: {ended}"));
+            return Err(CliError::new(Exit::Gap, ended));
         }
         match undrained {
             None => Ok(()),

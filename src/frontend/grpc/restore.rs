@@ -34,7 +34,8 @@ fn status(error: RestoreError) -> Status {
     let code = match error {
         RestoreError::Failed(failure) => return convert::status(&failure),
         RestoreError::Invalid(invalid) => return convert::invalid(invalid),
-        RestoreError::Outside { .. } | RestoreError::NoHistory(_) => Code::InvalidArgument,
+        RestoreError::Outside { .. } | RestoreError::NoHistory { .. } => Code::InvalidArgument,
+        RestoreError::Dropped(_) => Code::NotFound,
         RestoreError::Exists(_) | RestoreError::Running { .. } => Code::AlreadyExists,
         RestoreError::Unknown(name) => return convert::status(&Failure::early(Cause::UnknownKeyspace(name))),
     };

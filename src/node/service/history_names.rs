@@ -3,11 +3,12 @@
 use super::clients::NodeService;
 use crate::api::history::FoundLog;
 use crate::node::history::pages::no_longer_kept;
+use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::security::login::Caller;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::LogId;
-use crate::types::policy::Conflicts;
+use crate::wire::history_cursor;
 
 impl NodeService {
     pub(super) async fn find_log(
@@ -24,10 +25,10 @@ impl NodeService {
             return Ok(FoundLog { id, log, map });
         }
         // Another node may just have switched the history on.
-        if map.modes.histories.newest_log_named(keyspace).is_none_or(|(_, log)| log.is_closed()) {
+        if meant_log(&map, keyspace).is_none_or(|(_, log)| log.is_closed()) {
             map = self.maps.newest(&self.coordinator.links).await;
         }
-        if let Some((id, log)) = map.modes.histories.newest_log_named(keyspace) {
+        if let Some((id, log)) = meant_log(&map, keyspace) {
             return Ok(FoundLog { id, log: log.clone(), map: map.clone() });
         }
         self.guard.know_table(&map, caller, "history", keyspace)?;
@@ -35,15 +36,22 @@ impl NodeService {
     }
 }
 
+/// The newest log with this name, unless it is of a dropped keyspace whose name another one has now.
+fn meant_log<'a>(map: &'a ClusterMap, name: &str) -> Option<(LogId, &'a Log)> {
+    let newest = map.modes.histories.newest_log_named(name);
+    newest.filter(|(_, log)| map.keyspace(name).is_none_or(|known| known.id == log.keyspace))
+}
+
 fn why_not(map: &ClusterMap, name: &str) -> Failure {
     let Some(keyspace) = map.keyspace(name) else {
         return Failure::early(Cause::UnknownKeyspace(name.into()));
     };
-    let advice = match keyspace.conflicts {
-        Conflicts::Cas => format!("`quoral keyspace update {name} --history` keeps its changes from now on"),
-        Conflicts::Lww | Conflicts::Siblings => {
-            "only a `cas` keyspace can have one, but `quoral watch` tells which keys change".to_owned()
-        }
-    };
-    Invalid::new("keyspace", format!("{name:?} has no history: {advice}")).into()
+    let mut problem = format!("{name:?} {}", map.history_lack(keyspace));
+    if let Some((id, _)) = map.modes.histories.newest_log_named(name) {
+        let cursor = history_cursor::start_of(id.0);
+        problem = format!(
+            "{problem}. The history of the dropped keyspace with this name begins at the cursor {cursor}"
+        );
+    }
+    Invalid::new("keyspace", problem).into()
 }

@@ -113,10 +113,15 @@ async fn errors_lead_to_the_next_step() {
     }
     let of_key = cursor_in(&quoral(&cluster, 0, "history show shop a"));
     fails(2, &format!("history show shop --from {of_key}"), "the cursor of one key");
+    // Some of these keys are in the shard of `a`.
+    for key in 0..8 {
+        fails(2, &format!("history show shop {key} --from {of_key}"), "only with that same key");
+    }
+    quoral(&cluster, 0, &format!("history show shop a --from {of_key}"));
     fails(2, &format!("history show plain --from {cursor}"), "another keyspace");
     let changed = |change: fn(HistoryPosition) -> HistoryPosition| {
-        let positions = history_cursor::read(&cursor).expect("a cursor").into_iter().map(change);
-        format!("history show shop --from {}", history_cursor::write(&Vec::from_iter(positions)))
+        let positions = history_cursor::read(&cursor).expect("a cursor").positions.into_iter().map(change);
+        format!("history show shop --from {}", history_cursor::write(&Vec::from_iter(positions), b""))
     };
     fails(2, &changed(|at| HistoryPosition { page: at.page + 9, ..at }), "beyond the end");
     // The first map began no log. So this one looks as if it was dropped.
@@ -158,15 +163,28 @@ async fn a_history_outlives_its_keyspace_and_tells_a_consumer_of_its_end() {
         assert!(!run(command).contains("@history"), "{command}");
     }
 
+    assert!(run("history restore shop --as copy").contains("there is no history of copy yet"));
     assert!(run("keyspace drop shop --yes").contains("its history keeps old and new values"));
-    assert!(run("history list").contains("closed"));
-    let text = run("history show shop");
-    assert!(changes(&text).len() == 1 && text.contains("the history ends here"), "{text}");
-    run("keyspace create shop --conflicts cas --history --shards 2");
-    assert_eq!(changes(&run("history show shop")), [""; 0]);
-    for follow in ["", " --follow"] {
-        let text = quoral(&cluster, 8, &format!("history show shop --from {cursor}{follow}"));
+    assert!(quoral(&cluster, 3, "history restore shop --as x").contains("was dropped, so only a backup"));
+    let shows_the_end = |options: &str| {
+        let text = quoral(&cluster, 8, &format!("history show shop {options}"));
         assert!(changes(&text).len() == 1 && text.contains("the history ends here"), "{text}");
+        assert!(!text.contains("go on with"), "{text}");
+    };
+    shows_the_end("--from start");
+    shows_the_end("--limit 1");
+
+    let start = history["start_cursor"].as_str().expect("a cursor");
+    run("keyspace create shop --conflicts cas");
+    let text = quoral(&cluster, 2, "history show shop");
+    assert!(text.contains("keyspace update shop --history") && text.contains(start), "{text}");
+    run("keyspace update shop --history --shards 2");
+    for command in ["history list", "history show shop --from 10m"] {
+        let text = run(command);
+        assert!(changes(&text).is_empty() && text.contains(&format!("show shop --from {start}")), "{text}");
+    }
+    for from in [cursor.clone(), format!("{cursor} --follow"), start.into(), format!("{start} a")] {
+        shows_the_end(&format!("--from {from}"));
     }
     assert!(!run("keyspace update shop --no-history").contains("HISTORY"));
 }
@@ -225,6 +243,7 @@ async fn a_follower_outlasts_its_node_and_an_enabling_names_it() {
     };
     let name = &cluster.nodes[0].name;
     shows(&cluster, "status", &format!("the history of late is being switched on, and waits for {name}"));
+    assert!(quoral(&cluster, 2, "history restore late --as x").contains("still being switched on"));
     cluster.nodes[0].start();
     cluster.wait_ready();
     shows(&cluster, "history list", "late open");

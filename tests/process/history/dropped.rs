@@ -97,7 +97,7 @@ async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
     pass_the_window(&cluster, &format!("/v1/shop:history?cursor={cursor}"));
 
     assert!(quoral(&cluster, 8, &format!("history show shop --from {cursor}")).contains("no longer has"));
-    let from = history_cursor::read(cursor).expect("a cursor").pop();
+    let from = history_cursor::read(cursor).expect("a cursor").positions.pop();
     let read = ReadHistoryRequest { from, ..Default::default() };
     let answer = HistoriesClient::new(channel(node.client)).read_history(read).await;
     assert_refused(&answer.expect_err("it is dropped"), Code::OutOfRange, &["no longer has"]);

@@ -53,10 +53,10 @@ fn a_loop_of_gets_brings_each_change_once() {
     assert_eq!(serde_json::from_str::<Value>(printed.lines().next().expect("a line")).expect("JSON"), *put);
 
     let cursor = answer["cursor"].as_str().expect("a cursor");
-    let positions = history_cursor::read(cursor).expect("a cursor").into_iter();
+    let positions = history_cursor::read(cursor).expect("a cursor").positions.into_iter();
     // The first map began no log. So this one looks as if it was dropped.
     let dropped =
-        history_cursor::write(&Vec::from_iter(positions.map(|at| HistoryPosition { log: 1, ..at })));
+        history_cursor::write(&Vec::from_iter(positions.map(|at| HistoryPosition { log: 1, ..at })), b"");
     for (path, status, part) in [
         ("default:history".to_owned(), 400, "has no history"),
         ("absent:history".into(), 404, "no keyspace"),
@@ -71,7 +71,17 @@ fn a_loop_of_gets_brings_each_change_once() {
     ] {
         get(node, &format!("/v1/{path}")).refuses(status, part);
     }
+    // With one shard, the position of one key would fit all others.
+    quoral(&cluster, 0, "keyspace create narrow --conflicts cas --history --shards 1");
+    let of_key = get(node, "/v1/narrow:history?key=a").is(200).json();
+    let path = format!("/v1/narrow:history?cursor={}", of_key["cursor"].as_str().expect("a cursor"));
+    get(node, &format!("{path}&key=a")).is(200);
+    get(node, &format!("{path}&key=b")).refuses(400, "one key");
+    get(node, &path).refuses(400, "one key");
     ask(node, "DELETE /v1/shop:history", &[], "").refuses(405, "GET, HEAD");
     quoral(&cluster, 0, "keyspace update shop --no-history");
     assert_eq!(page(&format!("cursor={cursor}"))["closed"], true);
+    quoral(&cluster, 0, "keyspace update shop --history");
+    let start = history_cursor::start_of(history_cursor::read(cursor).expect("a cursor").log);
+    assert_eq!(page(&format!("cursor={start}&key=k0"))["changes"].as_array().map(Vec::len), Some(2));
 }

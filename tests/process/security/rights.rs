@@ -62,9 +62,13 @@ async fn a_history_needs_the_right_for_all_its_keys_at_each_call() {
     secured.admin("keyspace drop shop --yes");
     secured.admin("keyspace create shop");
     secured.admin("user grant whole --read shop");
-    for path in &paths {
-        assert_eq!([status(&whole, path).await, status(&all, path).await], ["403", "200"], "{path}");
-    }
+    let [by_name, by_cursor] = &paths;
+    assert_eq!([status(&whole, by_cursor).await, status(&all, by_cursor).await], ["403", "200"]);
+    assert_eq!(
+        [status(&whole, by_name).await, status(&all, by_name).await],
+        ["400", "400"],
+        "it has no history"
+    );
 }
 
 #[tokio::test]

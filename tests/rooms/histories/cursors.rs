@@ -1,7 +1,7 @@
 //! The cursors that users copy from terminals and logs.
 
 use quoral::proto::HistoryPosition;
-use quoral::wire::history_cursor::{read, write};
+use quoral::wire::history_cursor::{read, start_of, write};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -15,15 +15,22 @@ fn a_cursor_reads_back_unless_it_is_cut_or_mistyped() {
         let position =
             |shard| HistoryPosition { log, shard, volume: number(), page: number(), place: number() };
         let positions = Vec::from_iter((0..shards).rev().map(position));
-        let text = write(&positions);
-        assert_eq!(read(&text), Some(positions.clone()), "seed {seed}");
+        let key: &[u8] = if seed % 2 == 0 { b"" } else { b"eu/1" };
+        let text = write(&positions, key);
+        let cursor = read(&text).expect("a cursor");
+        let all = Vec::from_iter(0..shards);
+        assert_eq!(cursor.positions_for("from", key, &all), Ok(positions.clone()), "seed {seed}");
+        for other in [&b""[..], b"us/1"] {
+            assert_eq!(cursor.positions_for("from", other, &all).is_ok(), key.is_empty(), "seed {seed}");
+        }
+        assert!(read(&start_of(log)).is_some_and(|start| start.log == log && start.positions.is_empty()));
 
         let at = random.random_range(0..text.len());
         let typo = if text.as_bytes()[at] == b'7' { 'é' } else { '7' };
-        let twice = write(&[&positions[..], &positions[..1]].concat());
+        let twice = write(&[&positions[..], &positions[..1]].concat(), key);
         for bad in [text[..at].to_owned(), format!("{}{typo}{}", &text[..at], &text[at + 1..]), twice] {
             assert_eq!(read(&bad), None, "seed {seed}: {bad}");
         }
     }
-    assert_eq!(read(&write(&[])), None);
+    assert_eq!(read(&write(&[], b"")), None);
 }

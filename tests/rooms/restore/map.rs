@@ -157,13 +157,14 @@ fn a_request_that_can_not_be_met_names_its_cause() {
         (Some(WallMs(999)), &[("a", "x")][..], window),
         (Some(WallMs(3_001)), &[("a", "x")], window),
         (None, &[], "must not be empty"),
-        (None, &[("a", "x"), ("a", "y")], "source \"a\" twice"),
-        (None, &[("a", "x"), ("b", "x")], "a target twice"),
+        (None, &[("a", "x"), ("a", "y")], "source \"a\" is named twice"),
+        (None, &[("a", "x"), ("b", "x")], "a target is named twice"),
         (None, &[("a", "x"), ("b", "default")], "never overwrites"),
         (None, &[("a", "a2")], "already being filled"),
         (None, &[("a", "@x")], "target"),
         (None, &[("nothing", "x")], "no keyspace"),
-        (None, &[("default", "x")], "no history"),
+        (None, &[("default", "x")], "only a `cas` keyspace"),
+        (None, &[("a2", "x")], "keyspace update a2 --history"),
     ] {
         let error = begin(&map, &request(at, pairs)).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");

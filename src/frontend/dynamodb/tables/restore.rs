@@ -77,16 +77,29 @@ fn keep_indexes(table: &mut Table, source: &Table, kept: &[String], is_local: bo
 }
 
 fn refusal(error: RestoreError) -> ApiError {
-    let kind = match error {
-        RestoreError::Outside { .. } => ErrorType::InvalidRestoreTime,
-        RestoreError::NoHistory(_) => ErrorType::PointInTimeRecoveryUnavailable,
-        RestoreError::Exists(_) => ErrorType::TableAlreadyExists,
-        RestoreError::Running { .. } => ErrorType::TableInUse,
-        RestoreError::Unknown(_) => ErrorType::TableNotFound,
-        RestoreError::Invalid(_) => ErrorType::Validation,
-        RestoreError::Failed(failure) => return failure.into(),
-    };
-    kind.with(error.to_string())
+    match error {
+        RestoreError::Outside { keyspace, at, earliest, latest } => {
+            ErrorType::InvalidRestoreTime.with(format!(
+                "Table {keyspace} can be restored to a time from {} to {}, but not to {}",
+                earliest.utc(),
+                latest.utc(),
+                at.utc()
+            ))
+        }
+        RestoreError::NoHistory { keyspace, .. } => ErrorType::PointInTimeRecoveryUnavailable
+            .with(format!("Point in time recovery has no restorable times yet for table {keyspace}")),
+        RestoreError::Exists(name) => {
+            ErrorType::TableAlreadyExists.with(format!("Table already exists: {name}"))
+        }
+        RestoreError::Running { target, .. } => {
+            ErrorType::TableInUse.with(format!("Table is being restored: {target}"))
+        }
+        RestoreError::Unknown(name) | RestoreError::Dropped(name) => {
+            ErrorType::TableNotFound.with(format!("Table not found: {name}"))
+        }
+        RestoreError::Invalid(invalid) => ErrorType::Validation.with(invalid.to_string()),
+        RestoreError::Failed(failure) => failure.into(),
+    }
 }
 
 impl RestoreTable {

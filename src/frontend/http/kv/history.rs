@@ -26,7 +26,7 @@ use crate::types::key::check_partition_key;
 use crate::types::limits::{SCAN_PAGE_BYTES, SCAN_PAGE_ITEMS};
 use crate::types::time::WallMs;
 use crate::wire::history::{change, origin_name, position, read_position, read_shard, sequence_number};
-use crate::wire::history_cursor;
+use crate::wire::history_cursor::{self, Cursor};
 
 pub const SUFFIX: &str = ":history";
 pub const PARAMETERS: &[&str] = &["from", "cursor", "key", "limit", "b64", "timeout"];
@@ -61,21 +61,26 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
     let start = start(&call)?;
     let cursor = call.query.text("cursor")?.map(read_cursor).transpose()?;
     let admitted = call.admit(Some(Reads::Scan))?;
-    let log = cursor.as_ref().map(|cursor| LogId(cursor[0].log));
+    let log = cursor.as_ref().map(|cursor| LogId(cursor.log));
     let found = call.node.find_history(&call.caller, &call.keyspace, log).await?;
+    if found.log.name != call.keyspace {
+        return Err(Invalid::new("cursor", "belongs to another keyspace").into());
+    }
     // Without these two fields, changes that were not kept would look like a quiet keyspace.
     let is_enabling = found.log.state == LogState::Enabling;
     let kept_since = found.map.modes.histories.kept_since(&found.log);
     let is_too_early = cursor.is_none() && matches!(start, Start::Time(time) if time < kept_since);
     let from = match cursor {
-        Some(cursor) => check_cursor(&call, &found, &wanted, cursor)?,
+        Some(cursor) if cursor.positions.is_empty() => begin(&call, &found, &wanted, Start::Oldest).await?,
+        Some(cursor) => check_cursor(&found, &wanted, &cursor)?,
         None => begin(&call, &found, &wanted, start).await?,
     };
     let Gathered { changes, bytes, cursor, is_at_end, is_closed } = gather(&call, &wanted, from).await?;
+    let cursor = history_cursor::write(&cursor, wanted.key.as_deref().unwrap_or_default());
     let held = hold(&*call.node, Some(&admitted), bytes)?;
     let answer = answer::json(&*call.node, bytes, held, move |json| {
         json.raw(r#""changes":"#).array(changes, write_change);
-        json.raw(r#","cursor":"#).value(&history_cursor::write(&cursor));
+        json.raw(r#","cursor":"#).value(&cursor);
         json.raw(r#","at_end":"#).value(&is_at_end).raw(r#","closed":"#).value(&is_closed);
         json.raw(r#","enabling":"#).value(&is_enabling);
         if is_too_early {
@@ -101,25 +106,14 @@ fn start(call: &HttpCall) -> Result<Start, Invalid> {
     }
 }
 
-fn read_cursor(text: &str) -> Result<Vec<HistoryPosition>, Invalid> {
+fn read_cursor(text: &str) -> Result<Cursor, Invalid> {
     history_cursor::read(text).ok_or_else(|| Invalid::new("cursor", "must be that of an earlier answer"))
 }
 
-fn check_cursor(
-    call: &HttpCall,
-    found: &FoundLog,
-    wanted: &Wanted,
-    cursor: Vec<HistoryPosition>,
-) -> Result<Vec<HistoryPosition>, Invalid> {
-    if found.log.name != call.keyspace {
-        return Err(Invalid::new("cursor", "belongs to another keyspace"));
-    }
-    let shards = found.shards(wanted.key.as_deref());
-    history_cursor::of_shards(
-        "cursor",
-        cursor,
-        &Vec::from_iter(shards.iter().map(|shard| u32::from(shard.0))),
-    )
+fn check_cursor(found: &FoundLog, wanted: &Wanted, cursor: &Cursor) -> Result<Vec<HistoryPosition>, Invalid> {
+    let key = wanted.key.as_deref();
+    let shards = Vec::from_iter(found.shards(key).iter().map(|shard| u32::from(shard.0)));
+    cursor.positions_for("cursor", key.unwrap_or_default(), &shards)
 }
 
 /// It drains first, so that a client finds the write that it has just made.
