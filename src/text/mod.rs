@@ -1,5 +1,6 @@
-//! Keys and values as text, in the forms that the command line and the HTTP port share.
+//! Keys, values and dates as text, in the forms that the command line and the HTTP port share.
 
+pub mod date;
 pub mod escape;
 pub mod number_keys;
 pub mod object;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use chrono::DateTime;
-
 use crate::cli::global::{parse_duration, parse_ttl};
 use crate::cli::request::millis;
 use crate::clock::{Clock as _, SystemClock};
+use crate::text::date::parse_date;
 use crate::types::time::WallMs;
 
 /// The clock of this machine, which may differ from the cluster's.
@@ -18,13 +17,11 @@ pub fn ago(time: Duration) -> WallMs {
     WallMs(now().0.saturating_sub(millis(time)))
 }
 
-/// Parses `--at`. A time without a zone is refused, because a wrong guess would restore the wrong hour.
+/// Parses `--at`. A file with a time may have a byte order mark, and end in CRLF.
 pub fn parse_moment(text: &str) -> Result<WallMs, String> {
-    let date =
-        DateTime::parse_from_rfc3339(text).or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M%#z"));
-    let date = date.ok().and_then(|date| date.timestamp_millis().try_into().ok()).map(WallMs);
+    let text = text.trim_start_matches('\u{feff}').trim();
     let earlier = parse_duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic)).map(ago);
-    date.or(earlier).ok_or_else(|| {
+    parse_date(text).or(earlier).ok_or_else(|| {
         "must be a time with its zone, such as 2026-03-01T14:05:00Z, or how long ago, such as 10m".into()
     })
 }
@@ -53,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_moment_has_a_zone_or_a_unit() {
-        for text in ["1970-01-02T00:00:00.000Z", "1970-01-02 02:00:00+02:00", "1970-01-02T00:00Z"] {
+        for text in ["\u{feff}1970-01-02T00:00:00.000Z\r", "1970-01-02 02:00:00+02:00", "1970-01-02T00:00Z"] {
             assert_eq!(parse_moment(text), Ok(WallMs(86_400_000)), "{text}");
         }
         assert!(parse_moment("1d").is_ok_and(|moment| moment < ago(Duration::from_secs(80_000))));

@@ -18,7 +18,7 @@ use super::lines::Lines;
 use super::list;
 use super::merge::Merge;
 use super::shards;
-use crate::cli::backup::times::parse_moment;
+use crate::cli::backup::times::{now, parse_moment};
 use crate::cli::client::Client;
 use crate::cli::global::{Global, whole};
 use crate::cli::number_keys::{self, KeyFormat};
@@ -29,6 +29,7 @@ use crate::cli::signals::Signals;
 use crate::cli::stdout::{self, LAST_LINES_WITHIN, Stdout};
 use crate::proto::seek_history_request::Start;
 use crate::proto::{HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest};
+use crate::text::date::check_past;
 use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
 use crate::types::policy::check_long_name;
@@ -159,6 +160,9 @@ impl ShowArgs {
 
     async fn show(&self, global: &Global, stdout: &mut Stdout) -> Result<(), CliError> {
         check_long_name("keyspace", &self.name)?;
+        if let Begin::Time(time) = self.from {
+            check_past(time, now()).map_err(|problem| CliError::usage(format!("--from: {problem}")))?;
+        }
         let client = global.client()?;
         let mut key = Bytes::new();
         if let Some(typed) = &self.key {

@@ -48,7 +48,7 @@ async fn each_write_is_shown_at_once_with_both_values() {
     assert!(put.starts_with("put\tb\trow\t\\(absent)\t1\\(expires "), "{put}");
     assert_eq!(changes(&run("history show shop b --from 10m")), [put]);
     assert_eq!(changes(&run("history show shop YQ== --b64")), expected);
-    for nothing in ["--from now", "--from 2999-01-01T00:00:00Z", "c"] {
+    for nothing in ["--from now", "c"] {
         assert_eq!(changes(&run(&format!("history show shop {nothing}"))), [""; 0]);
     }
     assert!(run("history show shop --from 30d").contains("the history begins at"));
@@ -111,6 +111,12 @@ async fn errors_lead_to_the_next_step() {
     for bad in ["", "yesterday", "600", "2027-01-05T14:02:59", &cursor[..cursor.len() - 1]] {
         fails(2, &format!("history show shop --from={bad}"), "must be start, now, a time");
     }
+    fails(2, "history show shop --from 2999-01-01T00:00:00Z", "check the time zone");
+    fails(
+        2,
+        "history restore shop --as x --at \u{feff}2020-01-01T00:00:00Z\r",
+        "can be restored to a time from",
+    );
     let of_key = cursor_in(&quoral(&cluster, 0, "history show shop a"));
     fails(2, &format!("history show shop --from {of_key}"), "the cursor of one key");
     // Some of these keys are in the shard of `a`.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quoral::proto::HistoryPosition;
+use quoral::types::time::WallMs;
 use quoral::wire::history_cursor;
 use serde_json::{Value, json};
 
@@ -29,6 +30,8 @@ fn a_loop_of_gets_brings_each_change_once() {
         let whole = page(&query);
         assert!(whole.get("begins_ms").is_none() && whole["enabling"] == false, "{query}: {whole}");
     }
+    let dated = page(&format!("from={}&key=k0", WallMs(begins_ms).utc()));
+    assert_eq!(dated["changes"].as_array().map(Vec::len), Some(2), "{dated}");
     let mut numbers = BTreeSet::new();
     loop {
         let changes = answer["changes"].as_array().expect("a list");
@@ -62,6 +65,8 @@ fn a_loop_of_gets_brings_each_change_once() {
         ("absent:history".into(), 404, "no keyspace"),
         ("shop:history/k0".into(), 400, "parameter key"),
         ("shop:history?from=yesterday".into(), 400, "from"),
+        ("shop:history?from=2999-01-01T00:00:00Z".into(), 400, "time zone"),
+        (format!("shop:history?from={}", begins_ms / 1_000), 400, "not seconds"),
         ("shop:history?key=".into(), 400, "key"),
         ("shop:history?limit=0".into(), 400, "limit"),
         ("shop:history?cursor=".into(), 400, "cursor"),

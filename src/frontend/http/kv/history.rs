@@ -4,6 +4,7 @@
 //! can't keep the others from their turn.
 
 use std::num::NonZeroUsize;
+use std::ops::Range;
 
 use axum::response::Response;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use crate::frontend::http::problem::Problem;
 use crate::frontend::http::query::parse_millis;
 use crate::proto::{HistoryChange, HistoryImage, HistoryPosition};
 use crate::ring::histories::LogState;
+use crate::text::date::{check_past, parse_date};
 use crate::text::escape::excerpt;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
@@ -30,6 +32,9 @@ use crate::wire::history_cursor::{self, Cursor};
 
 pub const SUFFIX: &str = ":history";
 pub const PARAMETERS: &[&str] = &["from", "cursor", "key", "limit", "b64", "timeout"];
+
+/// As milliseconds these numbers would be before 1974, so their sender has meant seconds.
+const SECONDS: Range<u64> = 1..100_000_000_000;
 
 /// What the request asks for, besides its start.
 struct Wanted {
@@ -93,17 +98,25 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
 /// The parameter `from`. A cursor wins over it, so that a loop can keep its URL.
 fn start(call: &HttpCall) -> Result<Start, Invalid> {
     let text = call.query.text("from")?.unwrap_or("start");
-    let now = (call.node.guard().now)().believed;
-    match (text, text.parse::<u64>(), parse_millis("from", text.as_bytes())) {
-        ("start", ..) => Ok(Start::Oldest),
-        ("now", ..) => Ok(Start::End),
-        (_, Ok(time), _) => Ok(Start::Time(WallMs(time))),
-        (_, _, Ok(ago)) => Ok(Start::Time(WallMs(now.0.saturating_sub(ago)))),
-        _ => {
-            let expected = "start, now, how long ago, such as 10m, or milliseconds since 1970";
-            Err(Invalid::new("from", format!("is \"{}\", must be {expected}", excerpt(text.as_bytes()))))
-        }
-    }
+    let now = (call.node.guard().now)();
+    let refused = |expected: &str| {
+        Invalid::new("from", format!("is \"{}\", must be {expected}", excerpt(text.as_bytes())))
+    };
+    let time = match (text, text.parse::<u64>(), parse_millis("from", text.as_bytes())) {
+        ("start", ..) => return Ok(Start::Oldest),
+        ("now", ..) => return Ok(Start::End),
+        (_, Ok(number), _) if SECONDS.contains(&number) => return Err(refused("milliseconds since 1970, not seconds")),
+        (_, Ok(ms), _) => WallMs(ms),
+        (_, _, Ok(ago)) => WallMs(now.believed.0.saturating_sub(ago)),
+        _ => parse_date(text).ok_or_else(|| {
+            refused(
+                "start, now, how long ago, such as 10m, milliseconds since 1970, or a time with its zone, such as \
+                 2026-03-01T14:05:00Z or 2026-03-01T15:05:00%2B01:00",
+            )
+        })?,
+    };
+    check_past(time, now.latest).map_err(|problem| Invalid::new("from", problem))?;
+    Ok(Start::Time(time))
 }
 
 fn read_cursor(text: &str) -> Result<Cursor, Invalid> {
