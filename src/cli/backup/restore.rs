@@ -15,6 +15,7 @@ use super::times::{now, parse_moment, show_span};
 use super::users;
 use crate::backup::catalog::{Catalog, Selection, some_names, suggest_earlier};
 use crate::backup::cut::Cut;
+use crate::backup::error::{BackupError, BackupErrorKind};
 use crate::backup::hold::Hold;
 use crate::backup::manifest::Saved;
 use crate::backup::names::ManifestName;
@@ -28,6 +29,7 @@ use crate::cli::request::millis;
 use crate::proto::KeyspaceInfo;
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::ring::release::Feature;
+use crate::text::date::check_past;
 use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 
@@ -194,7 +196,11 @@ impl Restore<'_> {
         let began = now();
         let existing = cluster.keyspaces().await?;
         let (catalog, at) = self.catalog(&existing).await?;
-        let (manifest, selection) = catalog.select(self.only, at, &Terminal).await?;
+        let selected = catalog.select(self.only, at, &Terminal).await;
+        if let Some(at) = self.at {
+            self.warn_of_time(at, &existing, &selected);
+        }
+        let (manifest, selection) = selected?;
         let exact = if selection.exact.is_empty() { None } else { at };
         let restoring = match exact {
             Some(at) => format!("{}-{:x}", self.name(manifest), at.0),
@@ -270,6 +276,43 @@ impl Restore<'_> {
             began,
             took_ms: millis(clock.elapsed()),
         })
+    }
+
+    /// Warns if `at` has not come yet, or if the cluster's histories have that time and the backups don't.
+    fn warn_of_time(
+        &self,
+        at: WallMs,
+        existing: &[KeyspaceInfo],
+        selected: &Result<(ManifestName, Selection), BackupError>,
+    ) {
+        if let Err(problem) = check_past(at, now()) {
+            return note(format!("restore: warning: --at {problem}"));
+        }
+        let is_uncovered = |name: &String| match selected {
+            // The time of a backup means that backup.
+            Ok((manifest, selection)) => {
+                manifest.ended != at
+                    && selection.cluster.as_ref() == Some(&self.cluster.id)
+                    && !selection.exact.contains_key(name)
+            }
+            Err(error) => error.kind == BackupErrorKind::NoBackup,
+        };
+        let is_meant = |info: &&KeyspaceInfo| {
+            let earliest = info.history.as_ref().and_then(|history| history.earliest_ms);
+            earliest.is_some_and(|earliest| earliest <= at.0)
+                && self.only.is_none_or(|only| only == info.name)
+        };
+        let names = Vec::from_iter(
+            existing.iter().filter(is_meant).map(|info| info.name.clone()).filter(is_uncovered),
+        );
+        if self.with_data && !names.is_empty() {
+            note(format!(
+                "restore: warning: these backups lack the changes of {} up to {}, but the cluster still has them. To get that \
+                 state, run `quoral backup create` first, or use `quoral history restore`",
+                some_names(&names),
+                at.utc()
+            ));
+        }
     }
 
     /// The name of this restore in the cluster map. Only the same command with the same backup has the same name. A restore to a

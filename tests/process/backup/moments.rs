@@ -62,6 +62,10 @@ fn restore_between_two_backups(mut place: Place) {
     let at = moment();
     place.all(&["put changed 3", "del deleted", "put early 3", "put late 3"]);
     place.variables.remove("QUORAL_KEYSPACE");
+    let too_soon = format!("backup restore PLACE --keyspace shop --as old --at {}", at.utc());
+    place.says(0, &too_soon, "run `quoral backup create` first");
+    place.exits(0, "keyspace drop old --yes");
+    place.says(4, "backup restore PLACE --at 2999-01-01T00:00:00Z", "check the time zone");
     let second = place.json("backup create PLACE --keyspace shop");
     assert_eq!(saved(&second, "shop")["changes"]["from_ms"], saved(&first, "shop")["changes"]["until_ms"]);
     place.says(0, "backup list PLACE", "ANY TIME FROM");
