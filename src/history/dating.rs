@@ -10,7 +10,7 @@
 //! Caveats:
 //! - A jump within the tolerance is no step, and can move a restore by as much.
 //! - If no running node has seen the clocks go wrong, or become right after they were behind, a time that they have shown during the
-//!   fault may be taken at its word.
+//!   fault may be taken at its word. So may a time between a jump ahead and a step back of quite another size.
 
 use std::time::Duration;
 
@@ -153,8 +153,7 @@ impl Dating {
             return Err(Doubt::Twice(era.begin));
         }
         // The clocks were ahead throughout this era, and for longer than they were off.
-        let has_jumped_ahead = era.begin.from < era.begin.to;
-        if has_jumped_ahead && era.end.is_some_and(|end| end.is_back() && self.at < end.to) {
+        if era.end.is_some_and(|end| end.undoes(era.begin) && self.at < end.to) {
             return Err(Doubt::Jump(era.begin));
         }
         let later_steps = self.steps.iter().filter(|step| step.stamp > era.begin.stamp);

@@ -16,6 +16,14 @@ impl ClockStep {
     pub fn is_back(self) -> bool {
         self.to < self.from
     }
+
+    /// Whether it sets the clocks back by about as much as `earlier` has set them ahead. The sizes are rough, because a step back
+    /// that comes with a restart seems shorter by the time without power.
+    pub fn undoes(self, earlier: ClockStep) -> bool {
+        let ahead_ms = earlier.to.0.saturating_sub(earlier.from.0);
+        let back_ms = self.from.0.saturating_sub(self.to.0);
+        ahead_ms / 2 < back_ms && back_ms / 2 < ahead_ms
+    }
 }
 
 impl Histories {

@@ -62,6 +62,15 @@ fn a_fault_that_has_lasted_longer_than_the_clocks_were_off_has_no_true_time() {
 }
 
 #[test]
+fn times_between_a_pause_of_the_machines_and_an_unrelated_step_back_are_placed() {
+    let changes = [(2_000, 2_000), (3_000, 3_000)];
+    for (paused_ms, back_ms) in [(1_000, 10), (10, 1_000)] {
+        let steps = [step(200, 200, 200 + paused_ms), step(5_000, 5_000, 5_000 - back_ms)];
+        assert_eq!(restored(&steps, &changes, 2_500), Ok(1), "{steps:?}");
+    }
+}
+
+#[test]
 fn changes_that_are_dated_behind_do_not_count_for_an_earlier_time() {
     // From 2 000 to 2 100 the clocks were behind by 1 500.
     let steps = [step(1_800, 2_000, 500), step(1_801, 600, 2_100)];
