@@ -13,8 +13,8 @@ use super::observer::Observer;
 use super::segment::Event;
 use super::store::Store;
 use crate::history::dating::Dating;
-use crate::types::limits::CLOCK_SKEW_MAX;
-use crate::types::time::WallMs;
+use crate::types::limits::{CLOCK_SKEW_MAX, CLOCK_STEP_MIN};
+use crate::types::time::{WallMs, millis};
 use crate::version::codec::decode_record;
 use crate::version::hlc::Stamp;
 
@@ -47,7 +47,7 @@ impl Cut {
         let Some(ended) = exact.iter().map(|(_, _, ended)| *ended).max() else { return Ok(BTreeMap::new()) };
         let all_steps = exact.iter().map(|(_, changes, _)| &changes.clock_steps[..]);
         let steps = all_steps.max_by_key(|steps| steps.last().map(|step| step.stamp)).unwrap_or_default();
-        let mut dating = Dating::new(at, steps, CLOCK_SKEW_MAX);
+        let mut dating = Dating::new(at, steps, CLOCK_STEP_MIN);
         let mut least = Stamp::default();
         let mut cuts = BTreeMap::new();
         for (saved, changes, _) in exact {
@@ -62,7 +62,9 @@ impl Cut {
             chain.visit(files.iter().map(|file| file.name), see).await?;
             cuts.insert(saved.name.clone(), Cut { chain, files, stamp: changes.until.stamp });
         }
-        let stamp = dating.cut(ended).map_err(|doubt| BackupError {
+        // The end of a backup is dated by the clock of the command.
+        let latest = WallMs(ended.0.saturating_add(millis(CLOCK_SKEW_MAX)));
+        let stamp = dating.cut(latest).map_err(|doubt| BackupError {
             kind: BackupErrorKind::NoBackup,
             message: format!("--at: is {}, but {doubt}", at.utc()),
         })?;

@@ -71,6 +71,11 @@ impl Era {
         self.begin.to <= at && self.end.is_none_or(|end| at <= end.from)
     }
 
+    /// Whether the time is in this era, or in a jump ahead that ends it.
+    fn reaches(self, at: WallMs) -> bool {
+        self.may_have_shown(at) || (self.begin.to <= at && self.end.is_some_and(|end| at < end.to))
+    }
+
     /// Where a reader looks for a time. If the clocks have skipped it, the reader begins at that jump.
     pub fn for_reader(steps: &[ClockStep], at: WallMs) -> Era {
         let begun = Era::all(steps).filter(|era| era.begin.to <= at);
@@ -112,7 +117,7 @@ impl Dating {
         };
         // Before a full list, there may be steps that are forgotten.
         let known = Era::all(steps).skip(usize::from(steps.len() >= CLOCK_STEPS_MAX));
-        let evidence = known.filter(|era| era.may_have_shown(at)).map(begin).collect();
+        let evidence = known.filter(|era| era.reaches(at)).map(begin).collect();
         Dating { at, steps: steps.to_vec(), tolerance_ms: millis(tolerance), evidence }
     }
 
@@ -142,9 +147,21 @@ impl Dating {
         date.0.saturating_sub(other.0) > self.tolerance_ms
     }
 
+    /// A node whose machine was paused notes a jump that the others have not made. Their dates within it show that.
+    fn has_shown(&self, Evidence { era, latest, next, .. }: &Evidence) -> bool {
+        let margin_ms = self.tolerance_ms / 4;
+        let is_skipped = |date: WallMs| {
+            era.end.is_some_and(|end| {
+                date.0.saturating_sub(end.from.0).min(end.to.0.saturating_sub(date.0)) > margin_ms
+            })
+        };
+        era.may_have_shown(self.at) || is_skipped(*latest) || next.is_some_and(|(_, date)| is_skipped(date))
+    }
+
     /// The cut. No change that was seen has a right date after `now`.
     pub fn cut(&self, now: WallMs) -> Result<Stamp, Doubt> {
-        let Some((Evidence { era, reached, next, far, .. }, earlier)) = self.evidence.split_last() else {
+        let mut earlier = Vec::from_iter(self.evidence.iter().filter(|evidence| self.has_shown(evidence)));
+        let Some(Evidence { era, reached, next, far, .. }) = earlier.pop() else {
             let passes = |step: &&ClockStep| step.from < self.at && self.at < step.to;
             let step = self.steps.iter().rfind(passes).or(self.steps.last());
             return Err(Doubt::Jump(step.copied().unwrap_or_default()));

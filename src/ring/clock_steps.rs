@@ -45,6 +45,8 @@ impl ClusterMap {
         let known = &self.modes.histories;
         let beginnings = known.logs.values().filter_map(|log| known.earliest(log));
         let stamp = beginnings.fold(step.stamp.max(known.last_clock_step().stamp.next()), Stamp::max);
+        // If this step ends a time in which the clocks were behind, the windows that were moved back to it must return.
+        let behind = Some(known.last_clock_step()).filter(|last| last.undoes(step));
         let mut next = self.next_for_upkeep()?;
         let Histories { clock_steps, logs, .. } = next.histories_mut();
         if clock_steps.len() == CLOCK_STEPS_MAX {
@@ -55,6 +57,9 @@ impl ClusterMap {
         for log in logs.values_mut() {
             if let LogState::Open { since, wall } = &mut log.state {
                 *since = (*since).max(first.stamp);
+                if behind.is_some_and(|behind| behind.to == *wall) {
+                    *wall = since.wall().max(log.created);
+                }
                 // A window that has begun while the clocks were ahead must not lie in the future.
                 *wall = (*wall).max(first.to).min(step.to);
             }

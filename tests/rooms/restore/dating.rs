@@ -96,3 +96,12 @@ fn no_time_is_placed_before_a_full_list_of_steps() {
     assert_eq!(restored(&steps[1..], &[], 50), Ok(0));
     assert!(restored(&steps, &[], 50).is_err());
 }
+
+#[test]
+fn a_jump_that_only_a_paused_node_has_seen_hides_no_time_with_changes() {
+    let steps = [step(900, 200, 900)];
+    for (at, count) in [(300, 0), (500, 1), (800, 2)] {
+        assert_eq!(restored(&steps, &[(400, 400), (600, 600)], at), Ok(count), "{at}");
+    }
+    assert_eq!(restored(&steps, &[(200, 200), (900, 900)], 500), Err(Doubt::Jump(steps[0])));
+}

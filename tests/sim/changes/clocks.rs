@@ -166,7 +166,11 @@ fn restore_around_clocks_that_were_ahead(nodes: usize, ahead_ms: i64, restarts: 
     scene.put();
     scene.assert_restores(&[after, late]);
     scene.assert_refuses(during.at_ms.strict_add_signed(-ahead_ms));
-    scene.assert_refuses(during.at_ms);
+    // The clocks have shown this time twice. After a restart that may be unknown, and the true time counts.
+    match scene.restore(during.at_ms) {
+        Ok(keys) => assert!(restarts && keys == late.keys, "{keys} keys"),
+        Err(status) => assert!(status.message().contains("twice"), "{status}"),
+    }
     scene.assert_reads_from(quiet);
 }
 
@@ -199,6 +203,8 @@ fn times_before_and_after_a_clock_that_was_behind_are_restored() {
     scene.assert_restores(&[before, after]);
     scene.assert_refuses(during.at_ms.strict_add_signed(YEAR_MS));
     scene.assert_reads_from(before);
+    let status = scene.restore(EPOCH_MS - 60_000).expect_err("the history has begun later");
+    assert!(status.message().contains("can be restored to a time from"), "{status}");
 }
 
 #[test]

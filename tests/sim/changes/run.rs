@@ -369,6 +369,10 @@ impl Play<'_> {
             }
         }
         let histories = &map.modes.histories;
+        // The offset of a clock that is behind wraps, so it counts as far ahead.
+        if stage.ahead_ms < 2_000 && !histories.clock_steps.is_empty() {
+            return Err(format!("no clock was far off, but the map has {:?}", histories.clock_steps));
+        }
         let earliest = histories.open_logs().filter_map(|(_, log)| histories.earliest_time(log)).max();
         let at_ms = earliest
             .expect("the logs are open")
