@@ -198,7 +198,9 @@ impl Filer {
     }
 
     fn add_waiter(&mut self, id: WaiterId, keys: Vec<Key>, deadline: Mono, effects: &mut Vec<Effect>) {
-        if self.waiters.count() < FILER_WAITERS && keys.iter().all(|key| self.lanes.report(key.clone(), true))
+        let has_room = self.lanes.has_room_for_waiter();
+        if self.waiters.count() < FILER_WAITERS
+            && keys.iter().all(|key| self.lanes.report(key.clone(), has_room))
         {
             self.waiters.add(id, keys, deadline);
         } else {

@@ -98,9 +98,14 @@ impl Lanes {
         self.room = room;
     }
 
-    /// Sees to it that a call for the key begins later. Returns false if there is no room. An urgent key has twice the room, so that a
-    /// flood of reports does not shut a drain out.
-    pub fn report(&mut self, key: Key, is_urgent: bool) -> bool {
+    /// A caller that waits has twice the room, so that a flood of reports does not shut a drain out. If any of that is left, all its
+    /// keys are taken. Otherwise a list that is larger than the room would be refused for ever.
+    pub fn has_room_for_waiter(&self) -> bool {
+        self.waiting_bytes < 2 * self.room.waiting_bytes
+    }
+
+    /// Sees to it that a call for the key begins later. Returns false if there is no room, unless it must take the key.
+    pub fn report(&mut self, key: Key, must_take: bool) -> bool {
         if let Some((_, stage)) = self.keys.get_mut(&key) {
             if let Stage::Called { is_reported, .. } = stage {
                 *is_reported = true;
@@ -108,9 +113,8 @@ impl Lanes {
             return true;
         }
         let partition = self.partition_of(&key);
-        let room = self.room.waiting_bytes * if is_urgent { 2 } else { 1 };
         let own = self.lanes.get(&partition).map_or(0, |lane| lane.waiting.len());
-        let fits = self.waiting_bytes < room || own < self.room.own_keys;
+        let fits = must_take || self.waiting_bytes < self.room.waiting_bytes || own < self.room.own_keys;
         if fits {
             self.enqueue(partition, key, Stage::Waiting);
         }

@@ -46,6 +46,8 @@
 //!   changes that are made after that drain, any may be missing. Their outboxes are thrown away.
 //! - While the partition of its next page lacks a majority or room, a shard files nothing. Writes of a key are throttled once its
 //!   outbox is full.
+//! - The busy filers of a node share their memory, but that is no strict bound. Each may still have four reads, a page, and the keys of
+//!   its waiting callers.
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.
 
 pub mod cut;
