@@ -42,7 +42,7 @@ def start(cluster: Cluster) -> None:
     )
     cluster.start_all()
     cluster.create_cas_keyspace()
-    output(cluster.command("history", "keep", "1h"))
+    output(cluster.command("history", "keep", "1h", "--yes"))
     output(cluster.command("keyspace", "update", "cas", "--history"))
 
 

@@ -164,5 +164,5 @@ def test_the_period_is_never_longer_than_the_window_of_the_cluster(start):
         cluster.quoral("history", "keep", "10d")
         assert recovery(table)["RecoveryPeriodInDays"] == 10
         assert set_recovery(table, RecoveryPeriodInDays=7)["RecoveryPeriodInDays"] == 7
-        cluster.quoral("history", "keep", "2h")
+        cluster.quoral("history", "keep", "2h", "--yes")
         assert "RecoveryPeriodInDays" not in recovery(table)

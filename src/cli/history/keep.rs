@@ -6,11 +6,10 @@ use clap::Args;
 use serde_json::json;
 
 use super::list;
-use crate::cli::backup::times::ago;
 use crate::cli::client::Histories;
 use crate::cli::global::{Global, parse_duration};
 use crate::cli::output::{self, CliError, CliResult, Exit, Op};
-use crate::proto::{HistoriesStatus, HistoryInfo, KeepHistoryRequest};
+use crate::proto::{HistoriesStatus, KeepHistoryRequest};
 use crate::types::limits::HISTORY_WINDOW_MIN;
 use crate::types::time::millis;
 use crate::types::units::{self, TIMES};
@@ -29,9 +28,8 @@ pub struct KeepArgs {
 impl KeepArgs {
     /// A window below the least one drops nothing, because the node refuses it.
     fn drops_changes(&self, all: &HistoriesStatus) -> bool {
-        let is_older = |of: &HistoryInfo| of.earliest_ms.unwrap_or(of.created_ms) < ago(self.window).0;
         let is_shorter = (HISTORY_WINDOW_MIN..Duration::from_millis(all.window_ms)).contains(&self.window);
-        is_shorter && all.histories.iter().any(is_older)
+        is_shorter && !all.histories.is_empty()
     }
 
     pub async fn run(self, global: &Global) -> CliResult {

@@ -23,12 +23,12 @@ use crate::cli::client::Client;
 use crate::cli::global::{Global, whole};
 use crate::cli::number_keys::{self, KeyFormat};
 use crate::cli::outage::Outage;
-use crate::cli::output::{self, CliError, CliResult, Exit, note};
+use crate::cli::output::{self, CliError, CliResult, Exit, Op, note};
 use crate::cli::request::{arg_bytes, not_found};
 use crate::cli::signals::Signals;
 use crate::cli::stdout::{self, LAST_LINES_WITHIN, Stdout};
 use crate::proto::seek_history_request::Start;
-use crate::proto::{HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest};
+use crate::proto::{HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest, StatusRequest};
 use crate::text::date::check_past;
 use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
@@ -124,6 +124,17 @@ fn check_cursor(
     Ok(from)
 }
 
+/// The clock of this machine may be behind, so a node has the last word. It tells its time only to those with the right `monitor`.
+async fn refuse_future(client: &Client, time: WallMs) -> Result<(), CliError> {
+    if check_past(time, now()).is_ok() {
+        return Ok(());
+    }
+    let status =
+        client.call_cluster(Op::Read, |mut node| async move { node.status(StatusRequest {}).await }).await;
+    let latest = now().max(WallMs(status.unwrap_or_default().now_ms));
+    check_past(time, latest).map_err(|problem| CliError::usage(format!("--from: {problem}")))
+}
+
 /// What the command has found out before it reads.
 struct Plan {
     history: HistoryInfo,
@@ -160,10 +171,10 @@ impl ShowArgs {
 
     async fn show(&self, global: &Global, stdout: &mut Stdout) -> Result<(), CliError> {
         check_long_name("keyspace", &self.name)?;
-        if let Begin::Time(time) = self.from {
-            check_past(time, now()).map_err(|problem| CliError::usage(format!("--from: {problem}")))?;
-        }
         let client = global.client()?;
+        if let Begin::Time(time) = self.from {
+            refuse_future(&client, time).await?;
+        }
         let mut key = Bytes::new();
         if let Some(typed) = &self.key {
             key = arg_bytes("key", typed, self.b64)?;

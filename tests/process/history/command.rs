@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use quoral::clock::{Clock as _, SystemClock};
 use quoral::proto::HistoryPosition;
 use quoral::wire::history_cursor;
 use rustix::process::{Pid, Signal, kill_process};
@@ -140,25 +141,17 @@ async fn a_history_outlives_its_keyspace_and_tells_a_consumer_of_its_end() {
     let run = |command: &str| quoral(&cluster, 0, command);
     let cursor = cursor_in(&run("history show shop"));
     shop.put("a", "1").await.expect("a put");
-    run("history keep 2h");
+    assert!(quoral(&cluster, 2, "history keep 1h").contains("add --yes to confirm"));
+    run("history keep 2h --yes");
     assert!(run("history keep 3d").contains("of all keyspaces are kept for 3d; the window was 2h"));
     if let Some(library) = faketime() {
-        // For these commands, the history is five hours old.
-        let keep = |words: &[&str]| {
-            let mut command = Command::new(BINARY);
-            command.args(["history", "keep"]).args(words).env_clear();
-            command.envs([
-                ("LD_PRELOAD", library.as_str()),
-                ("FAKETIME", "+5h"),
-                ("QUORAL_KEYSPACE", "shop"),
-            ]);
-            command.env("QUORAL_ENDPOINTS", cluster.nodes[0].client.to_string()).env("QUORAL_TIMEOUT", "15s");
-            said(&command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").output().expect("quoral runs"))
-        };
-        assert!(keep(&["4h"]).contains("add --yes to confirm"));
-        assert!(keep(&["6h"]).contains("the window was 3d"));
-        assert!(keep(&["4h", "--yes"]).contains("the window was 6h"));
-        assert!(keep(&["3d"]).contains("the window was 4h"));
+        // The clock of this command is behind, so a recent time is in its future.
+        let mut command = Command::new(BINARY);
+        command.args(["history", "show", "shop", "--from", &SystemClock::default().wall().utc()]).env_clear();
+        command.envs([("LD_PRELOAD", library.as_str()), ("FAKETIME", "-5h"), ("QUORAL_KEYSPACE", "other")]);
+        command.env("QUORAL_ENDPOINTS", cluster.nodes[0].client.to_string()).env("QUORAL_TIMEOUT", "15s");
+        let output = command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").output().expect("quoral runs");
+        assert!(output.status.success(), "{}", said(&output));
     }
     let listed = objects(&run("history list -o json")).remove(0);
     let history = &listed["histories"][0];
