@@ -18,7 +18,8 @@ fn run_with_stdin(node: &Node, exit: i32, line: &str, stdin: &str) -> String {
     let input = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&input, stdin).expect("written");
     let output = Command::new(BINARY)
-        .args(["--endpoints", &node.client.to_string(), "--keyspace", "shop", "--timeout", "20s"])
+        .args(["--endpoints", &node.client.to_string(), "--timeout", "20s"])
+        .env("QUORAL_KEYSPACE", "shop")
         .args(shlex::split(line).expect("a command line"))
         .stdin(input.into_file())
         .output()
