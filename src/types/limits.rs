@@ -404,7 +404,7 @@ pub const INDEXES_MAX: usize = 1_000;
 pub const UNFILED_ENTRIES_BYTES: usize = 8 << 20;
 /// The memory for the pages of histories that readers have got lately, in bytes. It holds the last page of many shards.
 pub const PAGE_CACHE_BYTES: usize = 16 << 20;
-/// The most pages that a reader of a history gets at a time. It does so only after small ones, and even full ones fit the cache.
+/// The most pages that a reader of a history gets at a time. It does so only after small ones, but large ones may follow.
 pub const PAGES_AT_ONCE: usize = 12;
 /// Longest field of an index, in bytes.
 pub const INDEX_FIELD_BYTES: usize = 256;
