@@ -92,21 +92,15 @@ impl Answer<'_> {
 
 impl History {
     /// A map that is no older than the log. It lacks the log only if that is no longer kept.
+    ///
+    /// A consumer gives up after a refusal, so none may follow from slow peers, or from a disk that can't store their map.
     pub async fn map_for(&self, log: LogId) -> Result<Arc<ClusterMap>, Failure> {
-        let unknown = || Invalid::new("log", format!("is {log}, but the cluster has never had this history"));
-        Ok(self.decided_map_where(|map| map.version.0 >= log.0).await?.ok_or_else(unknown)?)
-    }
-
-    /// `None` only if a majority has no map that is new enough. A consumer gives up after a refusal, so none may follow from slow
-    /// peers, or from a disk that can't store their map.
-    async fn decided_map_where(
-        &self,
-        is_new_enough: impl Fn(&ClusterMap) -> bool + Copy + Send + Sync,
-    ) -> Result<Option<Arc<ClusterMap>>, Failure> {
+        let is_new_enough = |map: &ClusterMap| map.version.0 >= log.0;
         if let Ok(map) = self.map_where(is_new_enough).await {
-            return Ok(Some(map));
+            return Ok(map);
         }
-        Ok(Some(self.decided_map().await?).filter(|map| is_new_enough(map)))
+        let unknown = || Invalid::new("log", format!("is {log}, but the cluster has never had this history"));
+        Ok(Some(self.decided_map().await?).filter(|map| is_new_enough(map)).ok_or_else(unknown)?)
     }
 
     /// A map that is no older than that of a majority.
@@ -127,7 +121,7 @@ impl History {
         let page = HistoryPage { changes: Vec::new(), next: from, is_at_end: false, is_closed: false };
         let mut answer = Answer { request, page, bytes: 0, passed_pages: 0, passed_bytes: 0 };
         if !answer.has_reached_until() {
-            self.check_volume(log, start, from.page).await?;
+            self.check_volume(request, log, start, deadline).await?;
         }
         while !answer.has_reached_until() {
             let has_moved = answer.page.next != from;
@@ -163,16 +157,28 @@ impl History {
         }
     }
 
-    /// Refuses a page whose volume is dropped, or has never had a part of the log.
-    async fn check_volume(&self, log: &Log, start: PageId, page: PageId) -> Result<(), Failure> {
+    /// Refuses a position whose volume is dropped, or has never had a part of the log.
+    async fn check_volume(
+        &self,
+        request: &HistoryRead,
+        log: &Log,
+        start: PageId,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
+        let page = request.from.page;
         if page.volume < log.first_volume {
             return Err(Invalid::new("position", "lies before the beginning of this history").into());
         }
         if page < start {
             return Err(no_longer_kept());
         }
-        let map = self.decided_map_where(|map| map.modes.histories.newest_volume >= page.volume).await?;
-        map.map(drop).ok_or_else(beyond_the_end)
+        if self.map_where(|map| map.modes.histories.newest_volume >= page.volume).await.is_ok() {
+            return Ok(());
+        }
+        // Perhaps only a dead node has learned of the volume, so no map can prove the position wrong. The pages can, because
+        // a seal leads to each volume. If one does, the search fails like any read with an old map.
+        let end = self.end_of(request.log, request.shard, deadline).await?;
+        if end.page.volume >= page.volume { Ok(()) } else { Err(beyond_the_end()) }
     }
 
     /// Invariant 2, for a position whose page was just found absent.
