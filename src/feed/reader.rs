@@ -272,7 +272,7 @@ impl Reader {
                 continue;
             }
             let is_news = self.sent_last(&key).is_none_or(|last| !last.is_same(sent));
-            // The lookup has not waited for this hold, so the hold's own entry must lead to another one.
+            // A transaction may still change a held key. So the key is not noted as sent, and its next entry causes a new lookup.
             if !found.is_held() {
                 self.recent[0].insert(hash(&key), sent);
             }

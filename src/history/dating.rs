@@ -10,7 +10,7 @@
 //! Caveats:
 //! - A jump within the tolerance is no step, and can move a restore by as much.
 //! - If no running node has seen the clocks go wrong, or become right after they were behind, a time that they have shown during the
-//!   fault may be taken at its word. So may a time between a jump ahead and a step back of quite another size.
+//!   fault may count as right. So may a time between a jump ahead and a step back of a very different size.
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl Dating {
             next: None,
             far: None,
         };
-        // Before a full list, there may be steps that are forgotten.
+        // A full list may have lost its oldest steps, so the era before its first step can't be trusted.
         let known = Era::all(steps).skip(usize::from(steps.len() >= CLOCK_STEPS_MAX));
         let evidence = known.filter(|era| era.reaches(at)).map(begin).collect();
         Dating { at, steps: steps.to_vec(), tolerance_ms: millis(tolerance), evidence }
@@ -169,7 +169,7 @@ impl Dating {
         if earlier.iter().any(|other| self.is_well_after(other.latest, era.begin.to)) {
             return Err(Doubt::Twice(era.begin));
         }
-        // The clocks were ahead throughout this era, and for longer than they were off.
+        // The clocks were ahead during this whole era, so they showed the wanted time too early.
         if era.end.is_some_and(|end| end.undoes(era.begin) && self.at < end.to) {
             return Err(Doubt::Jump(era.begin));
         }

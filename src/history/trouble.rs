@@ -10,7 +10,7 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Notes a failure, and returns whether its series has lasted for long enough.
+    /// Notes a failure. Returns true if the filer has kept failing for so long that the node should warn.
     pub fn lasts(&mut self, now: Mono) -> bool {
         // A series must outlast the pause and the next try, even if that is a search which times out.
         let series = self.series.filter(|(_, last)| now < *last + FILER_SEARCH_TIMEOUT + FILER_PAUSE_MAX * 2);

@@ -146,7 +146,7 @@ impl History {
     }
 
     /// Gets pages into the cache, unless the first is there. A quiet shard has tiny pages, so one round trip for each would be slow.
-    /// An absent page or a failure means nothing here. The reader finds out when it gets there.
+    /// It ignores absent pages and failures, because [`History::read`] asks for such a page again when it needs it.
     async fn read_ahead(&self, log: LogId, shard: Shard, pages: Vec<PageId>, deadline: Mono) {
         if pages.len() > 1 && self.page_cache.lock().get((log, shard, pages[0])).is_none() {
             let mut reads = Vec::new();
@@ -175,8 +175,8 @@ impl History {
         if self.map_where(|map| map.modes.histories.newest_volume >= page.volume).await.is_ok() {
             return Ok(());
         }
-        // Perhaps only a dead node has learned of the volume, so no map can prove the position wrong. The pages can, because
-        // a seal leads to each volume. If one does, the search fails like any read with an old map.
+        // The volume may exist although only a dead node knows it. So the end of the shard decides whether the position is wrong.
+        // If the shard goes on in an unknown volume, this search fails as unavailable, and the reader tries again.
         let end = self.end_of(request.log, request.shard, deadline).await?;
         if end.page.volume >= page.volume { Ok(()) } else { Err(beyond_the_end()) }
     }

@@ -76,7 +76,7 @@ fn a_loop_of_gets_brings_each_change_once() {
     ] {
         get(node, &format!("/v1/{path}")).refuses(status, part);
     }
-    // With one shard, the position of one key would fit all others.
+    // All keys are in one shard here, so only the key's hash in the cursor shows that it was made for another key.
     quoral(&cluster, 0, "keyspace create narrow --conflicts cas --history --shards 1");
     let of_key = get(node, "/v1/narrow:history?key=a").is(200).json();
     let path = format!("/v1/narrow:history?cursor={}", of_key["cursor"].as_str().expect("a cursor"));
