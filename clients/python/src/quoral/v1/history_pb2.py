@@ -16,7 +16,7 @@ from quoral.v1 import cluster_pb2 as quoral_dot_v1_dot_cluster__pb2
 from quoral.v1 import kv_pb2 as quoral_dot_v1_dot_kv__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17quoral/v1/history.proto\x12\tquoral.v1\x1a\x17quoral/v1/cluster.proto\x1a\x12quoral/v1/kv.proto\"Z\n\x0fHistoryPosition\x12\x0b\n\x03log\x18\x01 \x01(\x04\x12\r\n\x05shard\x18\x02 \x01(\r\x12\x0e\n\x06volume\x18\x03 \x01(\r\x12\x0c\n\x04page\x18\x04 \x01(\r\x12\r\n\x05place\x18\x05 \x01(\r\";\n\rHistoryShards\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0b\n\x03log\x18\x02 \x01(\x04\x12\x0b\n\x03key\x18\x03 \x01(\x0c\"\x94\x01\n\x12SeekHistoryRequest\x12(\n\x06shards\x18\x01 \x01(\x0b\x32\x18.quoral.v1.HistoryShards\x12\r\n\x03\x65nd\x18\x02 \x01(\x08H\x00\x12\x11\n\x07time_ms\x18\x03 \x01(\x04H\x00\x12\x15\n\x0b\x61\x62ove_stamp\x18\x04 \x01(\x04H\x00\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x04\x42\x07\n\x05start\"S\n\x13\x44rainHistoryRequest\x12(\n\x06shards\x18\x01 \x01(\x0b\x32\x18.quoral.v1.HistoryShards\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\"j\n\x10HistoryPositions\x12\'\n\x07history\x18\x01 \x01(\x0b\x32\x16.quoral.v1.HistoryInfo\x12-\n\tpositions\x18\x02 \x03(\x0b\x32\x1a.quoral.v1.HistoryPosition\"\x99\x01\n\x12ReadHistoryRequest\x12(\n\x04\x66rom\x18\x01 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12)\n\x05until\x18\x02 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0b\n\x03key\x18\x03 \x01(\x0c\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x04\"\x8a\x01\n\x13ReadHistoryResponse\x12)\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x18.quoral.v1.HistoryChange\x12(\n\x04next\x18\x02 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0e\n\x06\x61t_end\x18\x03 \x01(\x08\x12\x0e\n\x06\x63losed\x18\x04 \x01(\x08\"@\n\x0cHistoryImage\x12\r\n\x05stamp\x18\x01 \x01(\x04\x12!\n\x05value\x18\x02 \x01(\x0b\x32\x12.quoral.v1.Sibling\"\xdf\x01\n\rHistoryChange\x12,\n\x08position\x18\x01 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12\x0c\n\x04sort\x18\x03 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x04 \x01(\x04\x12(\n\x06origin\x18\x05 \x01(\x0e\x32\x18.quoral.v1.HistoryOrigin\x12$\n\x03old\x18\x06 \x01(\x0b\x32\x17.quoral.v1.HistoryImage\x12$\n\x03new\x18\x07 \x01(\x0b\x32\x17.quoral.v1.HistoryImage\"\x16\n\x14ListHistoriesRequest\"\'\n\x12KeepHistoryRequest\x12\x11\n\twindow_ms\x18\x01 \x01(\x04\"*\n\x13KeepHistoryResponse\x12\x13\n\x0bmap_version\x18\x01 \x01(\x04\"2\n\x10RestoredKeyspace\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x0e\n\x06target\x18\x02 \x01(\t\"c\n\x13\x42\x65ginRestoreRequest\x12\x12\n\x05\x61t_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12.\n\tkeyspaces\x18\x02 \x03(\x0b\x32\x1b.quoral.v1.RestoredKeyspaceB\x08\n\x06_at_ms\";\n\x14\x42\x65ginRestoreResponse\x12#\n\x07restore\x18\x01 \x01(\x0b\x32\x12.quoral.v1.Restore\"\xd2\x01\n\x07Restore\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x62\x65gan_ms\x18\x03 \x01(\x04\x12.\n\tkeyspaces\x18\x04 \x03(\x0b\x32\x1b.quoral.v1.RestoredKeyspace\x12\x12\n\npartitions\x18\x05 \x01(\x04\x12\x19\n\x11\x63opied_partitions\x18\x06 \x01(\x04\x12\x14\n\x0c\x63opied_items\x18\x07 \x01(\x04\x12\x14\n\x0cread_changes\x18\x08 \x01(\x04\x12\x0f\n\x07problem\x18\t \x01(\t\"\x15\n\x13ListRestoresRequest\"<\n\x14ListRestoresResponse\x12$\n\x08restores\x18\x01 \x03(\x0b\x32\x12.quoral.v1.Restore*e\n\rHistoryOrigin\x12\x19\n\x15HISTORY_ORIGIN_CLIENT\x10\x00\x12\x19\n\x15HISTORY_ORIGIN_EXPIRY\x10\x01\x12\x1e\n\x1aHISTORY_ORIGIN_TRANSACTION\x10\x02\x32\x8d\x03\n\tHistories\x12I\n\x0bSeekHistory\x12\x1d.quoral.v1.SeekHistoryRequest\x1a\x1b.quoral.v1.HistoryPositions\x12K\n\x0c\x44rainHistory\x12\x1e.quoral.v1.DrainHistoryRequest\x1a\x1b.quoral.v1.HistoryPositions\x12L\n\x0bReadHistory\x12\x1d.quoral.v1.ReadHistoryRequest\x1a\x1e.quoral.v1.ReadHistoryResponse\x12L\n\rListHistories\x12\x1f.quoral.v1.ListHistoriesRequest\x1a\x1a.quoral.v1.HistoriesStatus\x12L\n\x0bKeepHistory\x12\x1d.quoral.v1.KeepHistoryRequest\x1a\x1e.quoral.v1.KeepHistoryResponse2\xac\x01\n\x08Restores\x12O\n\x0c\x42\x65ginRestore\x12\x1e.quoral.v1.BeginRestoreRequest\x1a\x1f.quoral.v1.BeginRestoreResponse\x12O\n\x0cListRestores\x12\x1e.quoral.v1.ListRestoresRequest\x1a\x1f.quoral.v1.ListRestoresResponseB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17quoral/v1/history.proto\x12\tquoral.v1\x1a\x17quoral/v1/cluster.proto\x1a\x12quoral/v1/kv.proto\"Z\n\x0fHistoryPosition\x12\x0b\n\x03log\x18\x01 \x01(\x04\x12\r\n\x05shard\x18\x02 \x01(\r\x12\x0e\n\x06volume\x18\x03 \x01(\r\x12\x0c\n\x04page\x18\x04 \x01(\r\x12\r\n\x05place\x18\x05 \x01(\r\";\n\rHistoryShards\x12\x10\n\x08keyspace\x18\x01 \x01(\t\x12\x0b\n\x03log\x18\x02 \x01(\x04\x12\x0b\n\x03key\x18\x03 \x01(\x0c\"\x94\x01\n\x12SeekHistoryRequest\x12(\n\x06shards\x18\x01 \x01(\x0b\x32\x18.quoral.v1.HistoryShards\x12\r\n\x03\x65nd\x18\x02 \x01(\x08H\x00\x12\x11\n\x07time_ms\x18\x03 \x01(\x04H\x00\x12\x15\n\x0b\x61\x62ove_stamp\x18\x04 \x01(\x04H\x00\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x04\x42\x07\n\x05start\"S\n\x13\x44rainHistoryRequest\x12(\n\x06shards\x18\x01 \x01(\x0b\x32\x18.quoral.v1.HistoryShards\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x04\"\x95\x01\n\x10HistoryPositions\x12\'\n\x07history\x18\x01 \x01(\x0b\x32\x16.quoral.v1.HistoryInfo\x12-\n\tpositions\x18\x02 \x03(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12)\n\x0b\x63lock_steps\x18\x03 \x03(\x0b\x32\x14.quoral.v1.ClockStep\":\n\tClockStep\x12\r\n\x05stamp\x18\x01 \x01(\x04\x12\x0f\n\x07\x66rom_ms\x18\x02 \x01(\x04\x12\r\n\x05to_ms\x18\x03 \x01(\x04\"\x99\x01\n\x12ReadHistoryRequest\x12(\n\x04\x66rom\x18\x01 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12)\n\x05until\x18\x02 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0b\n\x03key\x18\x03 \x01(\x0c\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x04\"\x8a\x01\n\x13ReadHistoryResponse\x12)\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x18.quoral.v1.HistoryChange\x12(\n\x04next\x18\x02 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0e\n\x06\x61t_end\x18\x03 \x01(\x08\x12\x0e\n\x06\x63losed\x18\x04 \x01(\x08\"@\n\x0cHistoryImage\x12\r\n\x05stamp\x18\x01 \x01(\x04\x12!\n\x05value\x18\x02 \x01(\x0b\x32\x12.quoral.v1.Sibling\"\xdf\x01\n\rHistoryChange\x12,\n\x08position\x18\x01 \x01(\x0b\x32\x1a.quoral.v1.HistoryPosition\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12\x0c\n\x04sort\x18\x03 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x04 \x01(\x04\x12(\n\x06origin\x18\x05 \x01(\x0e\x32\x18.quoral.v1.HistoryOrigin\x12$\n\x03old\x18\x06 \x01(\x0b\x32\x17.quoral.v1.HistoryImage\x12$\n\x03new\x18\x07 \x01(\x0b\x32\x17.quoral.v1.HistoryImage\"\x16\n\x14ListHistoriesRequest\"\'\n\x12KeepHistoryRequest\x12\x11\n\twindow_ms\x18\x01 \x01(\x04\"*\n\x13KeepHistoryResponse\x12\x13\n\x0bmap_version\x18\x01 \x01(\x04\"2\n\x10RestoredKeyspace\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x0e\n\x06target\x18\x02 \x01(\t\"c\n\x13\x42\x65ginRestoreRequest\x12\x12\n\x05\x61t_ms\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12.\n\tkeyspaces\x18\x02 \x03(\x0b\x32\x1b.quoral.v1.RestoredKeyspaceB\x08\n\x06_at_ms\";\n\x14\x42\x65ginRestoreResponse\x12#\n\x07restore\x18\x01 \x01(\x0b\x32\x12.quoral.v1.Restore\"\xd2\x01\n\x07Restore\x12\n\n\x02id\x18\x01 \x01(\x04\x12\r\n\x05\x61t_ms\x18\x02 \x01(\x04\x12\x10\n\x08\x62\x65gan_ms\x18\x03 \x01(\x04\x12.\n\tkeyspaces\x18\x04 \x03(\x0b\x32\x1b.quoral.v1.RestoredKeyspace\x12\x12\n\npartitions\x18\x05 \x01(\x04\x12\x19\n\x11\x63opied_partitions\x18\x06 \x01(\x04\x12\x14\n\x0c\x63opied_items\x18\x07 \x01(\x04\x12\x14\n\x0cread_changes\x18\x08 \x01(\x04\x12\x0f\n\x07problem\x18\t \x01(\t\"\x15\n\x13ListRestoresRequest\"<\n\x14ListRestoresResponse\x12$\n\x08restores\x18\x01 \x03(\x0b\x32\x12.quoral.v1.Restore*e\n\rHistoryOrigin\x12\x19\n\x15HISTORY_ORIGIN_CLIENT\x10\x00\x12\x19\n\x15HISTORY_ORIGIN_EXPIRY\x10\x01\x12\x1e\n\x1aHISTORY_ORIGIN_TRANSACTION\x10\x02\x32\x8d\x03\n\tHistories\x12I\n\x0bSeekHistory\x12\x1d.quoral.v1.SeekHistoryRequest\x1a\x1b.quoral.v1.HistoryPositions\x12K\n\x0c\x44rainHistory\x12\x1e.quoral.v1.DrainHistoryRequest\x1a\x1b.quoral.v1.HistoryPositions\x12L\n\x0bReadHistory\x12\x1d.quoral.v1.ReadHistoryRequest\x1a\x1e.quoral.v1.ReadHistoryResponse\x12L\n\rListHistories\x12\x1f.quoral.v1.ListHistoriesRequest\x1a\x1a.quoral.v1.HistoriesStatus\x12L\n\x0bKeepHistory\x12\x1d.quoral.v1.KeepHistoryRequest\x1a\x1e.quoral.v1.KeepHistoryResponse2\xac\x01\n\x08Restores\x12O\n\x0c\x42\x65ginRestore\x12\x1e.quoral.v1.BeginRestoreRequest\x1a\x1f.quoral.v1.BeginRestoreResponse\x12O\n\x0cListRestores\x12\x1e.quoral.v1.ListRestoresRequest\x1a\x1f.quoral.v1.ListRestoresResponseB!\n\tquoral.v1P\x01Z\x12quoral/v1;quoralv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -24,8 +24,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'quoral.v1.history_pb2', _gl
 if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['DESCRIPTOR']._options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\tquoral.v1P\001Z\022quoral/v1;quoralv1'
-  _globals['_HISTORYORIGIN']._serialized_start=1790
-  _globals['_HISTORYORIGIN']._serialized_end=1891
+  _globals['_HISTORYORIGIN']._serialized_start=1894
+  _globals['_HISTORYORIGIN']._serialized_end=1995
   _globals['_HISTORYPOSITION']._serialized_start=83
   _globals['_HISTORYPOSITION']._serialized_end=173
   _globals['_HISTORYSHARDS']._serialized_start=175
@@ -34,36 +34,38 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_SEEKHISTORYREQUEST']._serialized_end=385
   _globals['_DRAINHISTORYREQUEST']._serialized_start=387
   _globals['_DRAINHISTORYREQUEST']._serialized_end=470
-  _globals['_HISTORYPOSITIONS']._serialized_start=472
-  _globals['_HISTORYPOSITIONS']._serialized_end=578
-  _globals['_READHISTORYREQUEST']._serialized_start=581
-  _globals['_READHISTORYREQUEST']._serialized_end=734
-  _globals['_READHISTORYRESPONSE']._serialized_start=737
-  _globals['_READHISTORYRESPONSE']._serialized_end=875
-  _globals['_HISTORYIMAGE']._serialized_start=877
-  _globals['_HISTORYIMAGE']._serialized_end=941
-  _globals['_HISTORYCHANGE']._serialized_start=944
-  _globals['_HISTORYCHANGE']._serialized_end=1167
-  _globals['_LISTHISTORIESREQUEST']._serialized_start=1169
-  _globals['_LISTHISTORIESREQUEST']._serialized_end=1191
-  _globals['_KEEPHISTORYREQUEST']._serialized_start=1193
-  _globals['_KEEPHISTORYREQUEST']._serialized_end=1232
-  _globals['_KEEPHISTORYRESPONSE']._serialized_start=1234
-  _globals['_KEEPHISTORYRESPONSE']._serialized_end=1276
-  _globals['_RESTOREDKEYSPACE']._serialized_start=1278
-  _globals['_RESTOREDKEYSPACE']._serialized_end=1328
-  _globals['_BEGINRESTOREREQUEST']._serialized_start=1330
-  _globals['_BEGINRESTOREREQUEST']._serialized_end=1429
-  _globals['_BEGINRESTORERESPONSE']._serialized_start=1431
-  _globals['_BEGINRESTORERESPONSE']._serialized_end=1490
-  _globals['_RESTORE']._serialized_start=1493
-  _globals['_RESTORE']._serialized_end=1703
-  _globals['_LISTRESTORESREQUEST']._serialized_start=1705
-  _globals['_LISTRESTORESREQUEST']._serialized_end=1726
-  _globals['_LISTRESTORESRESPONSE']._serialized_start=1728
-  _globals['_LISTRESTORESRESPONSE']._serialized_end=1788
-  _globals['_HISTORIES']._serialized_start=1894
-  _globals['_HISTORIES']._serialized_end=2291
-  _globals['_RESTORES']._serialized_start=2294
-  _globals['_RESTORES']._serialized_end=2466
+  _globals['_HISTORYPOSITIONS']._serialized_start=473
+  _globals['_HISTORYPOSITIONS']._serialized_end=622
+  _globals['_CLOCKSTEP']._serialized_start=624
+  _globals['_CLOCKSTEP']._serialized_end=682
+  _globals['_READHISTORYREQUEST']._serialized_start=685
+  _globals['_READHISTORYREQUEST']._serialized_end=838
+  _globals['_READHISTORYRESPONSE']._serialized_start=841
+  _globals['_READHISTORYRESPONSE']._serialized_end=979
+  _globals['_HISTORYIMAGE']._serialized_start=981
+  _globals['_HISTORYIMAGE']._serialized_end=1045
+  _globals['_HISTORYCHANGE']._serialized_start=1048
+  _globals['_HISTORYCHANGE']._serialized_end=1271
+  _globals['_LISTHISTORIESREQUEST']._serialized_start=1273
+  _globals['_LISTHISTORIESREQUEST']._serialized_end=1295
+  _globals['_KEEPHISTORYREQUEST']._serialized_start=1297
+  _globals['_KEEPHISTORYREQUEST']._serialized_end=1336
+  _globals['_KEEPHISTORYRESPONSE']._serialized_start=1338
+  _globals['_KEEPHISTORYRESPONSE']._serialized_end=1380
+  _globals['_RESTOREDKEYSPACE']._serialized_start=1382
+  _globals['_RESTOREDKEYSPACE']._serialized_end=1432
+  _globals['_BEGINRESTOREREQUEST']._serialized_start=1434
+  _globals['_BEGINRESTOREREQUEST']._serialized_end=1533
+  _globals['_BEGINRESTORERESPONSE']._serialized_start=1535
+  _globals['_BEGINRESTORERESPONSE']._serialized_end=1594
+  _globals['_RESTORE']._serialized_start=1597
+  _globals['_RESTORE']._serialized_end=1807
+  _globals['_LISTRESTORESREQUEST']._serialized_start=1809
+  _globals['_LISTRESTORESREQUEST']._serialized_end=1830
+  _globals['_LISTRESTORESRESPONSE']._serialized_start=1832
+  _globals['_LISTRESTORESRESPONSE']._serialized_end=1892
+  _globals['_HISTORIES']._serialized_start=1998
+  _globals['_HISTORIES']._serialized_end=2395
+  _globals['_RESTORES']._serialized_start=2398
+  _globals['_RESTORES']._serialized_end=2570
 # @@protoc_insertion_point(module_scope)

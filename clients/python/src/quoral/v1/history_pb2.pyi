@@ -64,12 +64,24 @@ class DrainHistoryRequest(_message.Message):
     def __init__(self, shards: _Optional[_Union[HistoryShards, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class HistoryPositions(_message.Message):
-    __slots__ = ("history", "positions")
+    __slots__ = ("history", "positions", "clock_steps")
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_STEPS_FIELD_NUMBER: _ClassVar[int]
     history: _cluster_pb2.HistoryInfo
     positions: _containers.RepeatedCompositeFieldContainer[HistoryPosition]
-    def __init__(self, history: _Optional[_Union[_cluster_pb2.HistoryInfo, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[HistoryPosition, _Mapping]]] = ...) -> None: ...
+    clock_steps: _containers.RepeatedCompositeFieldContainer[ClockStep]
+    def __init__(self, history: _Optional[_Union[_cluster_pb2.HistoryInfo, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[HistoryPosition, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ...) -> None: ...
+
+class ClockStep(_message.Message):
+    __slots__ = ("stamp", "from_ms", "to_ms")
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    FROM_MS_FIELD_NUMBER: _ClassVar[int]
+    TO_MS_FIELD_NUMBER: _ClassVar[int]
+    stamp: int
+    from_ms: int
+    to_ms: int
+    def __init__(self, stamp: _Optional[int] = ..., from_ms: _Optional[int] = ..., to_ms: _Optional[int] = ...) -> None: ...
 
 class ReadHistoryRequest(_message.Message):
     __slots__ = ("until", "key", "limit", "timeout_ms")
