@@ -2,18 +2,21 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`] and [`transactions`] have what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`], [`transactions`] and [`history`] have
+//! what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
 //! 2. A hint that is older than `hints.window_ms` is accepted by a node that has purged nothing since. The tests make the window
 //!    so short that the hints are that old from the first day.
 //! 3. A tombstone is purged only after two confirmations that are ten minutes apart, and no test runs that long.
+//! 4. The window of a history counts only the time in which nodes run, and a start after a long pause is no step of the clocks.
 
 mod cas;
 pub mod dynamodb;
 mod feed;
 mod formats;
+mod history;
 mod index;
 mod tables;
 mod transactions;
@@ -66,21 +69,25 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" | "extended" | "transactions" => &[],
+        "index" | "dynamodb" | "extended" | "transactions" | "history" => &[],
         _ => &[3],
     };
     let each_from = match kind {
         "index" => 8,
         "dynamodb" => 12,
         "transactions" => 13,
-        "extended" => 14,
+        "extended" | "history" => 14,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
         let start = format!("level-{level}-");
         assert!(names.iter().any(|name| name.starts_with(&start)), "no {start}*{kind}: run {FOLDER}/make");
     }
-    let nodes = if matches!(kind, "lsm" | "sled") { 3 } else { 1 };
+    let nodes = match kind {
+        "lsm" | "sled" => 3,
+        "history" => 2,
+        _ => 1,
+    };
     names.into_iter().rev().map(move |name| Fixture::unpack(name, nodes))
 }
 
