@@ -45,6 +45,7 @@ mod indexes;
 mod keyspaces;
 mod late;
 mod library;
+mod link;
 mod load;
 mod logs;
 mod lost;

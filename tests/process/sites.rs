@@ -3,7 +3,6 @@
 mod compare;
 mod disaster;
 mod ending;
-mod link;
 mod load;
 mod passage;
 mod refusals;

@@ -1,6 +1,6 @@
 //! Backups under transfers, while one fault follows the other. A seed fixes the faults, but not the moments at which they strike.
 //!
-//! Real processes get no partitions and no wrong clocks here. `tests/rooms/model/whole.rs` tries the orders of messages.
+//! The clocks are right here. `tests/rooms/model/whole.rs` tries the orders of messages.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,15 +15,38 @@ use serde_json::Value;
 use super::moments::{create, saved, sum};
 use super::place::Place;
 use super::whole::{ACCOUNTS, Stop, transfer};
-use super::{WITHIN, load, start, start_with};
-use crate::cluster::{Cluster, eventually};
+use super::{WITHIN, load, start_with};
+use crate::cluster::{Cluster, eventually, listed};
+use crate::link::Link;
 use crate::refill::lose_disk;
 
 /// Each kind of fault but a lost disk comes in so many.
-const ROUND: usize = 5;
+const ROUND: usize = 7;
+
+/// The nodes reach each other through the links. Clients reach them directly.
+fn start_behind_links(place: &mut Place) -> (Cluster, Vec<Link>) {
+    let mut cluster = Cluster::made(3);
+    let links = Vec::from_iter(cluster.nodes.iter().map(|node| Link::to_peer(node.peer)));
+    let linked = || cluster.nodes.iter().zip(&links);
+    let lines: String = linked().map(|(node, link)| listed(&node.id, &node.name, link.address)).collect();
+    for (node, link) in linked() {
+        let bootstrap = format!("partitions = 32\nnodes = [\n{lines}]\n");
+        node.configure(&format!("advertise_peer = \"{}\"", link.address), &bootstrap);
+    }
+    cluster.start_all();
+    place.use_cluster(&cluster);
+    (cluster, links)
+}
+
+/// A node behind a link that is cut can still call the others, but they can't call it.
+fn cut(links: &[Link], lasts: Duration) {
+    links.iter().for_each(Link::cut);
+    std::thread::sleep(lasts);
+    links.iter().for_each(Link::mend);
+}
 
 /// Causes one fault after the other, and counts those that it has healed.
-fn disturb(cluster: &mut Cluster, is_stopped: &AtomicBool, faults: &AtomicUsize) {
+fn disturb(cluster: &mut Cluster, links: &[Link], is_stopped: &AtomicBool, faults: &AtomicUsize) {
     let mut random = StdRng::seed_from_u64(0);
     while !is_stopped.load(Ordering::Relaxed) {
         let node = random.random_range(0..cluster.nodes.len());
@@ -46,6 +69,8 @@ fn disturb(cluster: &mut Cluster, is_stopped: &AtomicBool, faults: &AtomicUsize)
                 std::thread::sleep(lasts);
                 cluster.nodes[node].signal(Signal::CONT);
             }
+            4 => cut(&links[node..=node], lasts),
+            5 => cut(links, lasts),
             _ => {
                 cluster.kill_all();
                 cluster.start_all();
@@ -67,7 +92,7 @@ fn last_cut(backup: &Value) -> Option<WallMs> {
 fn whole_backups_and_cuts_under_faults_keep_the_sum_of_transfers() {
     let (wanted_whole, wanted_cuts) = effort((6, 3), (200, 50));
     let mut place = Place::folder();
-    let mut cluster = start(&mut place, 3);
+    let (mut cluster, links) = start_behind_links(&mut place);
     create(&place, "fed --feed");
     create(&place, "plain");
     for name in ["fed", "plain"] {
@@ -80,7 +105,7 @@ fn whole_backups_and_cuts_under_faults_keep_the_sum_of_transfers() {
     std::thread::scope(|scope| {
         let _stop = Stop(&is_stopped);
         scope.spawn(|| transfer(&place, &is_stopped, &transfers));
-        let disturber = scope.spawn(|| disturb(&mut cluster, &is_stopped, &faults));
+        let disturber = scope.spawn(|| disturb(&mut cluster, &links, &is_stopped, &faults));
         while whole.len() < wanted_whole
             || cuts.len() < wanted_cuts
             || faults.load(Ordering::Relaxed) < effort(ROUND, 2 * ROUND)

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::link::Link;
 use super::{WITHIN, linked};
 use crate::backup::place::Running;
 use crate::cluster::{BINARY, eventually, wait_for_end};
+use crate::link::Link;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compare_covers_all_linked_keyspaces_and_names_them() {

@@ -1,9 +1,9 @@
 //! Two sites under load live through a cut link, crashes and a change of the ring. Then one is lost, and comes back.
 
-use super::link::Link;
 use super::load::{Ledger, Load};
 use super::{IMPATIENT, KEYSPACES, Mirror, Site, WITHIN, until};
 use crate::cluster::{eventually, http_get, in_one_line};
+use crate::link::Link;
 use crate::members::{commit, newcomer, wait_until_staged};
 use crate::repair::metric;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use quoral::types::limits::{IMPORT_BYTES, VALUE_BYTES_MAX};
 use serde_json::Value;
 
-use super::link::Link;
 use super::{Site, WITHIN, linked, made};
 use crate::cluster::eventually;
+use crate::link::Link;
 
 /// Its nodes have the default `repair.message_age_ms`, so records may take their time. They accept the largest values.
 async fn start_patient(name: &'static str, first_id: u64) -> Site {

@@ -4,10 +4,10 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use super::link::Link;
 use super::load::{Ledger, Load};
 use super::{Mirror, Site, WITHIN, made};
 use crate::cluster::{BINARY, eventually, in_one_line};
+use crate::link::Link;
 
 /// Its clock is five minutes ahead. `./check` installs the library for that, and without it the clock is right.
 async fn start_ahead(name: &'static str, first_id: u64) -> Site {

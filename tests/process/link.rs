@@ -1,11 +1,13 @@
-//! The network between two sites: a TCP proxy that can be cut or slow, and that sees whether records pass.
+//! The network in front of a site or a node: a TCP proxy that can be cut or slow, and that sees whether records pass.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The keys of these tests begin with it.
+use crate::cluster::free_ports;
+
+/// The keys in the tests of sites begin with it.
 const KEY_PREFIX: &[u8] = b"key/";
 /// A slow link also stands still now and then, as after a lost packet.
 const STALL: Duration = Duration::from_secs(2);
@@ -28,7 +30,27 @@ pub struct Link {
 
 impl Link {
     pub fn to(node: SocketAddr) -> Link {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        Link::listen(0, node)
+    }
+
+    /// It also carries gossip, which is sent to the same port by UDP. Answers pass the link of the other node.
+    pub fn to_peer(peer: SocketAddr) -> Link {
+        let link = Link::listen(free_ports(1), peer);
+        let socket = UdpSocket::bind(link.address).expect("a port");
+        let relay = link.clone();
+        std::thread::spawn(move || {
+            let mut datagram = vec![0; 1 << 16];
+            while let Ok(length) = socket.recv(&mut datagram) {
+                if !relay.state().is_cut {
+                    let _ = socket.send_to(&datagram[..length], peer);
+                }
+            }
+        });
+        link
+    }
+
+    fn listen(port: u16, node: SocketAddr) -> Link {
+        let listener = TcpListener::bind(("127.0.0.1", port)).expect("a port");
         let link = Link { address: listener.local_addr().expect("bound"), state: Arc::default() };
         let accepting = link.clone();
         std::thread::spawn(move || {
