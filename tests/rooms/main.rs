@@ -15,6 +15,7 @@
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`restore`]: what a restore from a history contains, and its way through the cluster map.
 //! - [`pages`]: the encoding of the pages of a history, and the search among them.
+//! - [`pinned`]: the exact bytes of the formats that no fixture has.
 //! - [`siblings`]: dead versions beside live ones, over many writes.
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
@@ -35,6 +36,7 @@ mod map_format;
 mod model;
 mod mounts;
 mod pages;
+mod pinned;
 mod restore;
 mod siblings;
 mod storage_conformance;

@@ -1,0 +1,141 @@
+//! The sections of the cluster map with ended streams, a sealed volume and a running restore.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quoral::dynamodb::keys::KeySchema;
+use quoral::ring::histories::{
+    Histories, HistoryUpdate, Log, LogState, Stream, StreamEnd, StreamView, Volume,
+};
+use quoral::ring::keyspaces::KeyspaceChange;
+use quoral::ring::layout::{ClusterMap, NewKeyspace};
+use quoral::ring::modes::ModesUpdate;
+use quoral::ring::release::ReleaseLevel;
+use quoral::ring::restores::{Part, Restore, Stage};
+use quoral::ring::samples::{self, changed};
+use quoral::ring::volumes::Upkeep;
+use quoral::types::attribute::{KeyAttribute, ScalarType};
+use quoral::types::ids::{KeyspaceId, LogId, MapVersion};
+use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
+use quoral::types::policy::Conflicts;
+use quoral::types::time::WallMs;
+use quoral::version::hlc::Stamp;
+
+use crate::canaries::keep_out;
+
+fn with_keyspace(map: &ClusterMap, name: &str, modes: ModesUpdate) -> ClusterMap {
+    let keyspace = NewKeyspace { modes, ..NewKeyspace::with_defaults(name, Conflicts::Cas) };
+    changed(map, KeyspaceChange::Create(keyspace))
+}
+
+/// The keyspace `a` has the id 2 and the log 2, with one shard. The keyspaces 3 and 4 are volumes.
+fn map_with_log() -> ClusterMap {
+    let map = ClusterMap { level: ReleaseLevel(14), ..samples::map(3) };
+    let history = Some(HistoryUpdate { shards: Some(1), wanted: Some(true), ..HistoryUpdate::default() });
+    let map = with_keyspace(&map, "a", ModesUpdate { history, ..ModesUpdate::default() });
+    map.after_upkeep(&Upkeep::Add(WallMs(1)), Duration::ZERO).expect("allowed")
+}
+
+fn position(volume: u32, number: u32, place: u32) -> Vec<LogPosition> {
+    vec![LogPosition { page: PageId { volume: VolumeNumber(volume), number }, place }]
+}
+
+#[track_caller]
+fn assert_section(map: &ClusterMap, tag: u8, expected: &[&[u8]]) {
+    let bytes = map.encode();
+    let sections: Vec<(u8, Vec<u8>)> = postcard::from_bytes(&bytes[3..]).expect("sections");
+    assert_eq!(sections.last(), Some(&(tag, expected.concat())));
+    assert_eq!(ClusterMap::decode(&bytes).as_ref(), Ok(map));
+}
+
+#[test]
+fn ended_streams_and_a_sealed_volume_have_these_bytes() {
+    let _guard = keep_out();
+    let stream = |created, view, begins, ends: Option<Vec<LogPosition>>| Stream {
+        created: WallMs(created),
+        view,
+        key: KeySchema { partition: KeyAttribute { name: "k".into(), kind: ScalarType::Binary }, sort: None },
+        begins,
+        ended: ends.map(|ends| StreamEnd { ends }),
+    };
+    let closed = Log {
+        keyspace: KeyspaceId(9),
+        name: "g".into(),
+        shards: 4,
+        created: WallMs(10),
+        first_volume: VolumeNumber(1),
+        state: LogState::Closed { last_volume: VolumeNumber(2) },
+        is_wanted: false,
+        recovery: None,
+        streams: vec![stream(11, StreamView::KeysOnly, Vec::new(), Some(Vec::new()))],
+    };
+    let enabling = Log {
+        keyspace: KeyspaceId(2),
+        name: "a".into(),
+        shards: 1,
+        created: WallMs(20),
+        first_volume: VolumeNumber(1),
+        state: LogState::Enabling,
+        is_wanted: true,
+        recovery: None,
+        streams: vec![
+            stream(21, StreamView::NewImage, position(1, 5, 6), Some(position(2, 300, 7))),
+            stream(22, StreamView::OldImage, position(2, 301, 8), None),
+        ],
+    };
+    let sealed = Volume { keyspace: KeyspaceId(3), created: WallMs(30), is_sealed: true, age_ms: 300 };
+    let newest = Volume { keyspace: KeyspaceId(4), created: WallMs(31), is_sealed: false, age_ms: 32 };
+    let mut map = map_with_log();
+    Arc::make_mut(&mut map.modes).histories = Histories {
+        window_ms: None,
+        logs: [(LogId(1), closed), (LogId(2), enabling)].into(),
+        volumes: [(VolumeNumber(1), sealed), (VolumeNumber(2), newest)].into(),
+        newest_volume: VolumeNumber(2),
+        upkeep: Some((MapVersion(2), MapVersion(3))),
+        clock_steps: Vec::new(),
+    };
+    let section: &[&[u8]] = &[
+        // There is no window, and there are two logs.
+        &[0, 2],
+        // The closed log has a stream that has ended with it.
+        &[1, 9, 1, b'g', 4, 10, 1, 2, 2, 0, 0, 1],
+        &[11, 0, 1, b'k', 2, 0, 0, 1, 0],
+        // The other log has a stream that has ended at a position, and an open one.
+        &[2, 2, 1, b'a', 1, 20, 1, 0, 1, 0, 2],
+        &[21, 1, 1, b'k', 2, 0, 1, 1, 5, 6, 1, 1, 2, 0xac, 2, 7],
+        &[22, 2, 1, b'k', 2, 0, 1, 2, 0xad, 2, 8, 0],
+        // The first of the two volumes is sealed.
+        &[2, 1, 3, 30, 1, 0xac, 2, 2, 4, 31, 0, 32],
+        // These are the newest volume, the upkeep and the steps of the clocks.
+        &[2, 1, 2, 3, 0],
+    ];
+    assert_section(&map, 11, section);
+}
+
+#[test]
+fn a_restore_has_these_bytes_in_each_stage() {
+    let _guard = keep_out();
+    let closed = ModesUpdate { restoring: Some("history-4".into()), ..ModesUpdate::default() };
+    let mut map = with_keyspace(&map_with_log(), "target", closed);
+    for (stage, stage_byte, until, until_bytes) in [
+        (Stage::Copying, 0, Vec::new(), &[0][..]),
+        (Stage::Closing, 1, Vec::new(), &[0]),
+        (Stage::Undoing, 2, position(2, 8, 9), &[1, 2, 8, 9]),
+    ] {
+        let part = Part {
+            log: LogId(2),
+            source: "a".into(),
+            copied_partitions: 16,
+            copied_items: 301,
+            from: position(1, 6, 7),
+            until,
+            read_changes: 302,
+        };
+        let parts = [(KeyspaceId(5), part)].into();
+        let restore = Restore { at: WallMs(20), cut: Stamp(300), began: WallMs(30), stage, parts };
+        Arc::make_mut(&mut map.modes).restores = [(MapVersion(4), restore)].into();
+        let head = [1, 4, 20, 0xac, 2, 30, stage_byte];
+        let part = [1, 5, 2, 1, b'a', 16, 0xad, 2, 1, 1, 6, 7];
+        assert_section(&map, 12, &[&head, &part, until_bytes, &[0xae, 2]]);
+    }
+}
