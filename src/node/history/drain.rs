@@ -84,6 +84,17 @@ impl History {
         try_join_all(shards.into_iter().map(|shard| self.end_of(id, shard, deadline))).await
     }
 
+    /// Fails while too few replicas have built the hidden index. It lists one page, so it takes no longer under a load of writes.
+    pub(super) async fn check_drainable(
+        &self,
+        map: &Arc<ClusterMap>,
+        id: LogId,
+        log: &Log,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
+        self.list_unfiled(&Step { map, id, log, shard: None, after: None, deadline }).await.map(drop)
+    }
+
     /// Has the next keys of the index filed. Returns the last entry, if more follow it.
     async fn drain_step(self: &Arc<Self>, step: &Step<'_>) -> Result<Option<Vec<u8>>, Failure> {
         let Step { map, id, log, deadline, .. } = *step;

@@ -3,7 +3,8 @@
 //! 1. All members take the map with the log. From then on, each new round adds its changes to the outbox.
 //! 2. A fence ends the older rounds. So each version without its entries is on a disk now, or will never be.
 //! 3. A scan of all copies decides each key in which they differ. So none of those versions can take effect later.
-//! 4. The window begins above all stamps that the scan has met.
+//! 4. A majority has built the hidden index, which each node does by itself. Until then no drain succeeds, and so no restore or backup.
+//! 5. The window begins above all stamps that the scan has met.
 //!
 //! The scan asks only the owners. So it waits while the ring changes, and while a former owner still has a copy to hand on.
 //!
@@ -141,7 +142,9 @@ impl History {
     ) -> Result<(), Failure> {
         let Consensus { maps, links, .. } = &*self.consensus;
         let clock = &self.coordinator.clock;
+        let deadline = clock.mono() + TIMEOUT_DEFAULT;
         if progress.partition == map.partitions.count() {
+            self.check_drainable(map, id, log, deadline).await?;
             let now = clock.wall();
             let since = progress.greatest_stamp.max(Stamp::at(now));
             return maps
@@ -160,7 +163,6 @@ impl History {
             Route::of_key(map.clone(), log.keyspace, &[]).expect("the map has the keyspace of an open log");
         // The number is below the count of partitions, so it fits.
         let route = route.in_partition(PartitionId(progress.partition as u16));
-        let deadline = clock.mono() + TIMEOUT_DEFAULT;
         let page = self.coordinator.unify_page(&route, progress.after.clone(), deadline).await?;
         progress.greatest_stamp = progress.greatest_stamp.max(page.greatest_stamp);
         progress.partition += u32::from(page.after.is_none());

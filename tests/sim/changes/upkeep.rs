@@ -24,6 +24,7 @@ use crate::cas::client::KEYSPACE;
 use crate::cas::history::{Action, Answer, Request};
 use crate::cas::stage::{Stage, setup};
 use crate::cluster::{Cluster, Setup};
+use crate::full_disks;
 use crate::index::channel;
 use crate::transactions::stored::registers;
 use crate::upkeep::Upkeep;
@@ -75,6 +76,27 @@ fn a_log_opens_only_when_no_replica_hides_an_undecided_write() {
         map.modes.histories.earliest(log) >= Some(hidden),
         "the write has no entry, so it is before the window"
     );
+}
+
+#[test]
+fn a_log_opens_only_when_a_majority_has_built_its_hidden_index() {
+    apart!();
+    let mut stage = Stage::new(setup(1, 3, 3));
+    put(&mut stage, 0, "key", 1);
+    stage.wait_out(Stage::unequal).expect("all replicas get the write");
+    // A full disk stops the build of an index, but not the scan of equal copies.
+    for node in [1, 2] {
+        full_disks::fill(&stage.cluster, node);
+    }
+    let switched = async { switch(channel(0), KEYSPACE, true).await };
+    stage.operator.run(&mut stage.cluster, switched).expect("the map fits into the reserve");
+    stage.cluster.run_for(3_000);
+    let map = stage.cluster.newest_map();
+    let (_, log) = map.modes.histories.newest_log_named(KEYSPACE).expect("it has begun");
+    assert_eq!(log.state, LogState::Enabling);
+
+    stage.cluster.mend(1);
+    Audit::new(KEYSPACE, false).open(&mut stage).expect("two nodes have room for the index");
 }
 
 #[test]
