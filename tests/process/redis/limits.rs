@@ -87,9 +87,8 @@ fn a_script_that_never_ends_changes_nothing_and_fails_alone() {
     client.expect(&format!("MULTI; INCR n; {}; EXEC; GET n", script(true)), "+OK; +QUEUED; +QUEUED; -ERR; 2");
     // Each of these is within the limits.
     let long = ["EVAL 'for i = 1, 900000 do end' 1 n"; 400].join("; ");
-    assert!(
-        client.ask(&format!("MULTI; {long}; EXEC")).ends_with("the limit of 250 ms. It has changed nothing")
-    );
+    let replies = client.ask(&format!("MULTI; {long}; EXEC"));
+    assert!(replies.ends_with("the limit of 250 ms. It has changed nothing"), "{replies}");
 }
 
 #[test]
