@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cluster::{Cluster, Setup, Weather};
-use crate::full_disks::keep_old_map;
+use crate::full_disks::{fill, keep_old_map};
 use crate::keyspaces::channel;
 
 const TABLE: &str = "orders";
@@ -140,6 +140,21 @@ fn a_node_that_has_missed_a_replacement_shows_no_old_item_and_asks_for_a_retry()
     cluster.heal();
     let mut answers = (0..200).map(|_| call(cluster, 2, "GetItem", json!({ "Key": key() })));
     assert_eq!(answers.find(|(status, _)| *status != 503), Some((200, json!({}))));
+}
+
+#[test]
+fn a_table_is_in_use_while_the_index_for_its_stream_is_built() {
+    apart!();
+    let cluster = &mut with_table();
+    // A full disk stops the build.
+    (0..3).for_each(|node| fill(cluster, node));
+    let stream = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
+    done(cluster, "UpdateTable", json!({ "StreamSpecification": stream }));
+    let (status, refusal) = call(cluster, 0, "DeleteTable", json!({}));
+    assert!(status == 400 && refusal.to_string().contains("ResourceInUseException"), "{refusal}");
+
+    (0..3).for_each(|node| cluster.mend(node));
+    done(cluster, "DeleteTable", json!({}));
 }
 
 #[test]

@@ -31,7 +31,18 @@ pub fn days_kept(table: &KnownTable) -> u64 {
 /// Files all acknowledged writes, and returns the ends of the shards. There are none if the table has no history.
 pub async fn drain(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, ApiError> {
     let Some((id, _)) = table.map.modes.histories.open_log(table.id) else { return Ok(Vec::new()) };
-    Ok(call.node.drain_history(&call.caller, id, None, TIMEOUT_DEFAULT).await?)
+    call.node.drain_history(&call.caller, id, None, TIMEOUT_DEFAULT).await.map_err(|failure| {
+        if !table.is_enabling() {
+            return failure.into();
+        }
+        // On a large table this lasts far longer than the retries of an SDK, and each of them would hold up the changes of other tables.
+        ErrorType::ResourceInUse.with(format!(
+            "Attempt to change a resource which is still in use: the history of {} is being switched on. \
+             Try again when `quoral history list` shows it as open ({})",
+            table.name,
+            failure.problem()
+        ))
+    })
 }
 
 impl UseChange {
