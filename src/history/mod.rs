@@ -34,8 +34,8 @@
 //!     a *seal*. A volume is dropped whole, without tombstones, but only when each open shard has a page in a later one. Otherwise
 //!     the list of rule 5 would be lost.
 //! 11. **To switch a history on for existing data**, all nodes take the map, and a fence follows. Then a scan of all copies writes
-//!     each key anew in which they differ. Otherwise an old undecided write could take effect unlogged. The window begins after that,
-//!     and when a majority has built the hidden index. Otherwise a time in the window could not be restored yet.
+//!     each key anew in which they differ. Otherwise an old undecided write could take effect unlogged. The window begins when that is
+//!     done and a majority has built the hidden index. Otherwise a time in the window could not be restored yet.
 //!
 //! Why no closed timestamps, as in CockroachDB or TiKV? They need a leader. Here the version of a minority can be decided much
 //! later, below any time that was closed.

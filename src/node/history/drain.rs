@@ -84,7 +84,7 @@ impl History {
         try_join_all(shards.into_iter().map(|shard| self.end_of(id, shard, deadline))).await
     }
 
-    /// Fails while too few replicas have built the hidden index. It lists one page, so it takes no longer under a load of writes.
+    /// Fails while too few replicas have built the hidden index. It lists only one page and files nothing, so writes can't delay it.
     pub(super) async fn check_drainable(
         &self,
         map: &Arc<ClusterMap>,

@@ -3,7 +3,7 @@
 //! 1. All members take the map with the log. From then on, each new round adds its changes to the outbox.
 //! 2. A fence ends the older rounds. So each version without its entries is on a disk now, or will never be.
 //! 3. A scan of all copies decides each key in which they differ. So none of those versions can take effect later.
-//! 4. A majority has built the hidden index, which each node does by itself. Until then no drain succeeds, and so no restore or backup.
+//! 4. A majority builds the hidden index. Until then drains fail, so a restore would fail, and a backup would save no changes.
 //! 5. The window begins above all stamps that the scan has met.
 //!
 //! The scan asks only the owners. So it waits while the ring changes, and while a former owner still has a copy to hand on.

@@ -38,7 +38,7 @@ fn start_behind_links(place: &mut Place) -> (Cluster, Vec<Link>) {
     (cluster, links)
 }
 
-/// A node behind a link that is cut can still call the others, but they can't call it.
+/// A node behind a link that is cut can still call the others. But they can't call it, and it gets no gossip.
 fn cut(links: &[Link], lasts: Duration) {
     links.iter().for_each(Link::cut);
     std::thread::sleep(lasts);

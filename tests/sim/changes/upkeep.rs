@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoral::history::rotation;
+use quoral::proto::histories_client::HistoriesClient;
+use quoral::proto::{DrainHistoryRequest, HistoryShards};
 use quoral::replica::stored;
 use quoral::ring::histories::LogState;
 use quoral::storage::{Batch, Storage as _, schema};
@@ -92,11 +94,20 @@ fn a_log_opens_only_when_a_majority_has_built_its_hidden_index() {
     stage.operator.run(&mut stage.cluster, switched).expect("the map fits into the reserve");
     stage.cluster.run_for(3_000);
     let map = stage.cluster.newest_map();
-    let (_, log) = map.modes.histories.newest_log_named(KEYSPACE).expect("it has begun");
+    let (id, log) = map.modes.histories.newest_log_named(KEYSPACE).expect("it has begun");
     assert_eq!(log.state, LogState::Enabling);
+    let drain = |stage: &mut Stage| {
+        let shards = Some(HistoryShards { log: id.0, ..HistoryShards::default() });
+        let request = DrainHistoryRequest { shards, timeout_ms: 500 };
+        let drained = async { HistoriesClient::new(channel(0)).drain_history(request).await };
+        stage.operator.run(&mut stage.cluster, drained)
+    };
+    let refusal = drain(&mut stage).expect_err("only one node has the index");
+    assert!(refusal.message().contains("still building the index"), "{refusal}");
 
     stage.cluster.mend(1);
     Audit::new(KEYSPACE, false).open(&mut stage).expect("two nodes have room for the index");
+    drain(&mut stage).expect("an open log can be drained");
 }
 
 #[test]
