@@ -1,7 +1,7 @@
 //! The gRPC services of the client port.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use tonic::body::Body;
@@ -50,12 +50,7 @@ pub fn routes<
 >(
     node: &Arc<H>,
     reporter: &HealthReporter,
-) -> Result<ClientRoutes<H>, tonic_reflection::server::Error> {
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
+) -> ClientRoutes<H> {
     let kv = KvServer::new(KvService::new(node.clone()))
         .max_decoding_message_size(CLIENT_MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -67,11 +62,23 @@ pub fn routes<
         .add_service(HistoriesServer::new(HistoryService(node.clone())))
         .add_service(RestoresServer::new(RestoreService(node.clone())))
         .add_service(health(reporter))
-        .add_service(reflection().build_v1()?.max_decoding_message_size(NAMES_MESSAGE_MAX))
-        .add_service(reflection().build_v1alpha()?.max_decoding_message_size(NAMES_MESSAGE_MAX))
         .prepare();
-    Ok(ClientRoutes { kv, others })
+    ClientRoutes { kv, others }
 }
+
+/// Made at its first call, because decoding the descriptors at each start of a node would take a fifth of the simulations' CPU time.
+static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
+    let builder = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let v1 = builder().build_v1().expect("the descriptors are generated");
+    let v1alpha = builder().build_v1alpha().expect("the descriptors are generated");
+    Routes::new(v1.max_decoding_message_size(NAMES_MESSAGE_MAX))
+        .add_service(v1alpha.max_decoding_message_size(NAMES_MESSAGE_MAX))
+        .prepare()
+});
 
 /// Passes each call to its service. Puts and gets don't go through tonic's router, which allocates several times for a call.
 pub struct ClientRoutes<H> {
@@ -95,9 +102,11 @@ impl<H: KvHandler> Service<Request<Body>> for ClientRoutes<H> {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        match request.uri().path().starts_with("/quoral.v1.Kv/") {
-            true => self.kv.call(request),
-            false => Box::pin(self.others.clone().oneshot(request)),
+        let path = request.uri().path();
+        if path.starts_with("/quoral.v1.Kv/") {
+            return self.kv.call(request);
         }
+        let routes = if path.starts_with("/grpc.reflection.") { &*REFLECTION } else { &self.others };
+        Box::pin(routes.clone().oneshot(request))
     }
 }

@@ -49,8 +49,6 @@ pub enum StartError {
     Port { field: &'static str, at: SocketAddr, error: String },
     #[error("gossip at {address}: {error}")]
     Gossip { address: String, error: String },
-    #[error("reflection: {0}")]
-    Reflection(String),
     #[error("bootstrap.join: the cluster does not take this node: {0}")]
     NotTaken(String),
     #[error("refused by node {by}: {reason}")]

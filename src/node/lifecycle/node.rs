@@ -332,7 +332,7 @@ impl Node {
             call_admission: node.call_admission(),
             go_away: node.go_away.clone(),
         };
-        servers::serve(ports, handlers, &node.health, &node.tasks).await?;
+        servers::serve(ports, handlers, &node.health, &node.tasks).await;
         node.tasks.spawn("readiness", ready.publish(node.health[0].clone(), core.env.clone()));
         let mut members = Members {
             me: me.node,

@@ -126,13 +126,12 @@ pub async fn serve(
     handlers: Handlers,
     [client_health, peer_health]: &[HealthReporter; 2],
     tasks: &Tasks,
-) -> Result<(), StartError> {
+) {
     for name in server::SERVICES.into_iter().chain([""]) {
         client_health.set_service_status(name, ServingStatus::NotServing).await;
     }
     peer_health.set_service_status(service::SERVICE, ServingStatus::Serving).await;
     let routes = server::routes(&handlers.clients, client_health);
-    let routes = routes.map_err(|error| StartError::Reflection(error.to_string()))?;
     let peers = service::builder()
         .add_service(service::server(handlers.peers))
         .add_service(server::health(peer_health));
@@ -203,5 +202,4 @@ pub async fn serve(
     tasks.spawn("http connections", accept);
     let routes = Arc::new(http::routes::HttpRoutes { pages, api });
     tasks.spawn("http server", http::server::serve(connections, routes, handlers.go_away));
-    Ok(())
 }
