@@ -66,7 +66,8 @@ pub fn routes<
     ClientRoutes { kv, others }
 }
 
-/// Made at its first call, because decoding the descriptors at each start of a node would take a fifth of the simulations' CPU time.
+/// The gRPC reflection services are built when a client first calls one. Building them decodes all protobuf descriptors,
+/// which is slow in a debug build, and the tests start many nodes that never need them.
 static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
     let builder = || {
         tonic_reflection::server::Builder::configure()
