@@ -82,7 +82,10 @@ pub fn lose_disk(cluster: &mut Cluster, node: usize) {
 #[ignore = "long: ./check full runs it"]
 async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     const KEYS: u32 = 2_000;
-    let mut cluster = slowly_refilled(60_000);
+    const RATE: u64 = 60_000;
+    let mut cluster = slowly_refilled(RATE);
+    // At the lowest rate the refill takes minutes, so it outlasts the first reads also on a slow machine.
+    cluster.nodes[2].configure("", &slow(&cluster, 1_024));
     cluster.start_all();
     let clients = cluster.all_clients();
     client::wait_for_all(&clients, 3).await;
@@ -108,8 +111,12 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
         puts(*at, 0..200, "later").await;
         assert_eq!(wrong(clients[1], 0..200, "later").await, [""; 0]);
     }
+    cluster.nodes[2].kill();
+    cluster.nodes[2].configure("", &slow(&cluster, RATE));
+    cluster.nodes[2].start();
+    cluster.nodes[2].wait_serving();
     let progress = eventually(Duration::from_secs(60), || {
-        let told = refill(clients[0], 2);
+        let told = refill(clients[2], 2);
         if number(&told, "done") > 0 { Ok(told) } else { Err(told.to_string()) }
     });
     assert!(number(&progress, "records") > 0 && number(&progress, "done") < 32, "{progress}");
