@@ -14,7 +14,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-pub const BINARY: &str = env!("CARGO_BIN_EXE_quoral");
+/// `./check dist` names the optimized program when it compiles the tests.
+pub const BINARY: &str = match option_env!("TESTED_PROGRAM") {
+    Some(path) => path,
+    None => env!("CARGO_BIN_EXE_quoral"),
+};
 /// The longest time until all nodes of a cluster are ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// How many lines of each log a failed test prints.
