@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// `./check dist` names the optimized program when it compiles the tests.
+/// The program under test. `./check dist` compiles the tests with `TESTED_PROGRAM`, to test the optimized one.
 pub const BINARY: &str = match option_env!("TESTED_PROGRAM") {
     Some(path) => path,
     None => env!("CARGO_BIN_EXE_quoral"),

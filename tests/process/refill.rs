@@ -111,15 +111,18 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
         puts(*at, 0..200, "later").await;
         assert_eq!(wrong(clients[1], 0..200, "later").await, [""; 0]);
     }
+
+    // At a higher rate the first trees are soon back. The count of records starts again at 0.
     cluster.nodes[2].kill();
     cluster.nodes[2].configure("", &slow(&cluster, RATE));
     cluster.nodes[2].start();
     cluster.nodes[2].wait_serving();
     let progress = eventually(Duration::from_secs(60), || {
-        let told = refill(clients[2], 2);
-        if number(&told, "done") > 0 { Ok(told) } else { Err(told.to_string()) }
+        let told = refill(clients[0], 2);
+        let has_begun = !told.is_null() && number(&told, "done") > 0 && number(&told, "records") > 0;
+        if has_begun { Ok(told) } else { Err(told.to_string()) }
     });
-    assert!(number(&progress, "records") > 0 && number(&progress, "done") < 32, "{progress}");
+    assert!(number(&progress, "done") < 32, "{progress}");
 
     // Without the only node that has all data, reads fail, but none returns a wrong answer.
     cluster.nodes[0].kill();
