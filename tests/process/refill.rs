@@ -84,7 +84,7 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
     const KEYS: u32 = 2_000;
     const RATE: u64 = 60_000;
     let mut cluster = slowly_refilled(RATE);
-    // At the lowest rate the refill takes minutes, so it outlasts the first reads also on a slow machine.
+    // With the lowest rate the refill takes minutes, so even a slow machine ends the first reads before it.
     cluster.nodes[2].configure("", &slow(&cluster, 1_024));
     cluster.start_all();
     let clients = cluster.all_clients();
@@ -112,7 +112,7 @@ async fn f18_a_lost_disk_is_refilled_while_every_read_is_right() {
         assert_eq!(wrong(clients[1], 0..200, "later").await, [""; 0]);
     }
 
-    // At a higher rate the first trees are soon back. The count of records starts again at 0.
+    // With the higher rate, the node soon has copied its first trees. A restart resets its count of records.
     cluster.nodes[2].kill();
     cluster.nodes[2].configure("", &slow(&cluster, RATE));
     cluster.nodes[2].start();
