@@ -297,10 +297,14 @@ impl Restore<'_> {
             }
             Err(error) => error.kind == BackupErrorKind::NoBackup,
         };
+        let is_chosen = |name: &String| match selected {
+            // `--as` needs no `--keyspace` if the backup has only one.
+            Ok((_, selection)) if self.new_name.is_some() => selection.keyspaces.contains_key(name),
+            _ => self.only.is_none_or(|only| only == name),
+        };
         let is_meant = |info: &&KeyspaceInfo| {
             let earliest = info.history.as_ref().and_then(|history| history.earliest_ms);
-            earliest.is_some_and(|earliest| earliest <= at.0)
-                && self.only.is_none_or(|only| only == info.name)
+            earliest.is_some_and(|earliest| earliest <= at.0) && is_chosen(&info.name)
         };
         let names = Vec::from_iter(
             existing.iter().filter(is_meant).map(|info| info.name.clone()).filter(is_uncovered),

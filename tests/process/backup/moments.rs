@@ -94,6 +94,19 @@ fn restore_between_two_backups(mut place: Place) {
 }
 
 #[test]
+fn a_restore_under_a_new_name_warns_only_of_its_own_keyspace() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    create(&place, "shop");
+    create(&place, "other");
+    place.exits(0, "backup create PLACE --keyspace shop");
+    // The time at which the backup ended would mean that backup, and bring no warning.
+    moment();
+    let restore = format!("backup restore PLACE --as copy --at {}", moment().utc());
+    place.says(0, &restore, "lack the changes of shop up to");
+}
+
+#[test]
 fn a_restore_that_stops_in_a_keyspace_without_changes_is_resumed_without_its_time_too() {
     let mut place = Place::folder();
     let _cluster = start(&mut place, 1);
