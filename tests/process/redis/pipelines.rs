@@ -30,14 +30,15 @@ fn a_client_that_sends_all_before_it_reads_gets_a_reply_for_each_command() {
     }
 
     // This does not, so the end is refused, also a command that arrives after the node has caught up. The transaction that begins
-    // there must not run in part.
-    send_pairs(&mut client, 1_200, "");
+    // there must not run in part. The pipeline must also fill the sockets, whose buffers Linux may grow to 36 MiB in each direction.
+    send_pairs(&mut client, 2_400, "");
     let is_refused = |reply: String| reply.starts_with("-ERR the pipeline is too large");
-    let mut refused: Vec<_> = (0..2_399).map(|_| is_refused(client.reply())).collect();
+    let mut refused: Vec<_> = (0..4_799).map(|_| is_refused(client.reply())).collect();
     client.send(b"MULTI\r\n");
     refused.extend((0..2).map(|_| is_refused(client.reply())));
-    assert!(refused.is_sorted() && !refused[0] && refused[2_400]);
-    client.expect("SET late 1; EXEC; EXISTS late copy1199", "+QUEUED; -EXECABORT; :0");
+    let runs = Vec::from_iter(refused.chunk_by(PartialEq::eq).map(|run| (run[0], run.len())));
+    assert!(matches!(runs[..], [(false, _), (true, _)]), "refused or not, and how many: {runs:?}");
+    client.expect("SET late 1; EXEC; EXISTS late copy2399", "+QUEUED; -EXECABORT; :0");
 }
 
 #[test]
