@@ -1,8 +1,9 @@
 //! `quoral history show`, `list` and `keep`, and the histories in `keyspace` and `status`.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Lines};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
 
 use quoral::clock::{Clock as _, SystemClock};
 use quoral::proto::HistoryPosition;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::dropped::faketime;
 use super::{objects, started};
-use crate::cluster::{BINARY, Cluster, READY_WITHIN, eventually, in_one_line, said, wait_for_end};
+use crate::cluster::{BINARY, Cluster, READY_WITHIN, cli, eventually, in_one_line, said, wait_for_end};
 use crate::feed::quoral;
 
 /// The cursor in the last note of a command.
@@ -191,25 +192,32 @@ async fn a_history_outlives_its_keyspace_and_tells_a_consumer_of_its_end() {
 /// `history show --follow`. It would outlive its cluster, so it is killed when it is dropped.
 struct Following {
     child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
+    lines: Receiver<String>,
 }
 
 impl Following {
     fn start(cluster: &Cluster) -> Following {
+        // The command learns the other nodes from the first one, which may be ready before gossip has brought their addresses.
+        eventually(READY_WITHIN, || {
+            let status = said(&cli(&cluster.clients(&[0]), &["status", "-o", "json"]).0);
+            let knows_all = cluster.all_clients().iter().all(|at| status.contains(&format!("\"{at}\"")));
+            if knows_all { Ok(()) } else { Err(status) }
+        });
         let mut child = Command::new(BINARY)
             .args(["history", "show", "shop", "--follow", "--timeout", "30s", "--endpoints"])
             .arg(cluster.nodes[0].client.to_string())
             .env_clear()
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
             .spawn()
             .expect("quoral starts");
-        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let printed = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let (sender, lines) = channel();
+        std::thread::spawn(move || printed.map_while(Result::ok).try_for_each(|line| sender.send(line)));
         Following { child, lines }
     }
 
     fn next_change(&mut self) -> String {
-        changes(&self.lines.next().expect("a line").expect("text")).concat()
+        changes(&self.lines.recv_timeout(READY_WITHIN).expect("a line")).concat()
     }
 }
 
