@@ -298,7 +298,7 @@ impl Restore<'_> {
             Err(error) => error.kind == BackupErrorKind::NoBackup,
         };
         let is_chosen = |name: &String| match selected {
-            // `--as` needs no `--keyspace` if the backup has only one.
+            // With `--as`, only the backup's one keyspace is restored, even if `--keyspace` is not given.
             Ok((_, selection)) if self.new_name.is_some() => selection.keyspaces.contains_key(name),
             _ => self.only.is_none_or(|only| only == name),
         };

@@ -100,7 +100,7 @@ fn a_restore_under_a_new_name_warns_only_of_its_own_keyspace() {
     create(&place, "shop");
     create(&place, "other");
     place.exits(0, "backup create PLACE --keyspace shop");
-    // The time at which the backup ended would mean that backup, and bring no warning.
+    // Wait for the next millisecond. If `--at` equals the end time of a backup, the restore takes that backup without a warning.
     moment();
     let restore = format!("backup restore PLACE --as copy --at {}", moment().utc());
     place.says(0, &restore, "lack the changes of shop up to");
