@@ -36,8 +36,8 @@ final class Directory {
   private record Route(InetSocketAddress address, String alias) {}
 
   final Names names = Names.ofSystem();
+  final List<Endpoint> given;
   private final Nodes nodes;
-  private final List<Endpoint> given;
   private final boolean discovers;
   private final AtomicReference<List<Endpoint>> members = new AtomicReference<>(List.of());
   private final Map<Route, Node> byRoute = new ConcurrentHashMap<>();
@@ -79,8 +79,9 @@ final class Directory {
       nodes.threads.later(TICK_NANOS, this::tick);
     }
     all().forEach(Node::probe);
-    return allOf(given.stream().map(endpoint ->
-        endpoint.lookUp(URGENT_NANOS, nodes).thenCompose(found -> allOf(nodesOf(endpoint).map(Node::lastProbe)))));
+    // The lookup of one name can replace the nodes of another, so the probes are chosen after all lookups.
+    return allOf(given.stream().map(endpoint -> endpoint.lookUp(URGENT_NANOS, nodes)))
+        .thenCompose(found -> allOf(given.stream().flatMap(this::nodesOf).map(Node::lastProbe)));
   }
 
   private static CompletableFuture<Void> allOf(Stream<CompletableFuture<Void>> futures) {

@@ -20,6 +20,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import quoral.v1.AddRequest;
@@ -99,12 +100,14 @@ class FailoverTest {
     assertTrue(read.handle((values, error) -> error).join().getMessage().contains("upgraded"));
   }
 
-  @Test
+  @RepeatedTest(20)
   void givenNamesBehindOneProxyStayApart() throws IOException {
     String port = one.address().substring(one.address().lastIndexOf(':'));
     List<String> names = List.of("localhost" + port, "LOCALHOST" + port);
     Nodes proxied = Nodes.of(names, new Credentials(false, null, null, null), false, new Throwing());
     try {
+      // The second name has the address first, and gets another node when the first name claims it.
+      proxied.directory.given.get(1).lookUp(0, proxied).join();
       proxied.directory.tryAll().join();
       assertEquals(2, proxied.directory.all().stream().filter(Node::isUp).count());
     } finally {
