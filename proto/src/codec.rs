@@ -95,6 +95,7 @@ impl LongList {
     const ITEMS_KEY: &str = "quoral-list-items";
 
     /// Returns the list if the decoder has made this status because of it.
+    #[cfg(any(feature = "server", test))]
     pub fn of_status(status: &Status) -> Option<LongList> {
         let value = |key: &str| status.metadata().get(key)?.to_str().ok();
         Some(LongList { field: value(Self::FIELD_KEY)?.into(), items: value(Self::ITEMS_KEY)?.parse().ok()? })
