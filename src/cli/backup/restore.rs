@@ -298,7 +298,7 @@ impl Restore<'_> {
             Err(error) => error.kind == BackupErrorKind::NoBackup,
         };
         let is_chosen = |name: &String| match selected {
-            // With `--as`, only the backup's one keyspace is restored, even if `--keyspace` is not given.
+            // A restore with `--as` has exactly one keyspace. Without `--keyspace`, only the backup knows its name.
             Ok((_, selection)) if self.new_name.is_some() => selection.keyspaces.contains_key(name),
             _ => self.only.is_none_or(|only| only == name),
         };

@@ -100,7 +100,7 @@ fn a_restore_under_a_new_name_warns_only_of_its_own_keyspace() {
     create(&place, "shop");
     create(&place, "other");
     place.exits(0, "backup create PLACE --keyspace shop");
-    // Wait for the next millisecond. If `--at` equals the end time of a backup, the restore takes that backup without a warning.
+    // The restore warns only if `--at` is later than the end of the backup. This call lets the clock pass that time.
     moment();
     let restore = format!("backup restore PLACE --as copy --at {}", moment().utc());
     place.says(0, &restore, "lack the changes of shop up to");

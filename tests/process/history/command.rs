@@ -197,7 +197,7 @@ struct Following {
 
 impl Following {
     fn start(cluster: &Cluster) -> Following {
-        // `history show` asks the first node for the addresses of the others. A new node can be ready before gossip has told it these.
+        // `history show` asks the first node for the addresses of the others. A new node can be ready before it knows all addresses.
         eventually(READY_WITHIN, || {
             let status = said(&cli(&cluster.clients(&[0]), &["status", "-o", "json"]).0);
             let knows_all = cluster.all_clients().iter().all(|at| status.contains(&format!("\"{at}\"")));

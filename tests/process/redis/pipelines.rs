@@ -29,8 +29,8 @@ fn a_client_that_sends_all_before_it_reads_gets_a_reply_for_each_command() {
         assert_eq!((client.reply().len(), &*client.reply()), (PAGE_BYTES, "+OK"));
     }
 
-    // This pipeline is larger than the backlog and the socket buffers together. Linux may grow those buffers to 36 MiB in each direction.
-    // So the node refuses its last commands, and also a `MULTI` that arrives just after them. No part of that transaction may run.
+    // This pipeline does not fit into the buffers of the node and of the sockets, which Linux may grow to 36 MiB in each direction.
+    // So the node refuses the end of the pipeline, and also the `MULTI` that follows. No command of that transaction may run.
     send_pairs(&mut client, 2_400, "");
     let is_refused = |reply: String| reply.starts_with("-ERR the pipeline is too large");
     let mut refused: Vec<_> = (0..4_799).map(|_| is_refused(client.reply())).collect();

@@ -79,7 +79,7 @@ final class Directory {
       nodes.threads.later(TICK_NANOS, this::tick);
     }
     all().forEach(Node::probe);
-    // The lookup of one name can replace the nodes of another, so the probes are chosen after all lookups.
+    // If two names have one address, the lookup of one can replace the Node of the other. So all lookups must end first.
     return allOf(given.stream().map(endpoint -> endpoint.lookUp(URGENT_NANOS, nodes)))
         .thenCompose(found -> allOf(given.stream().flatMap(this::nodesOf).map(Node::lastProbe)));
   }

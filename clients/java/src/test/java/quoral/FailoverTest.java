@@ -106,7 +106,7 @@ class FailoverTest {
     List<String> names = List.of("localhost" + port, "LOCALHOST" + port);
     Nodes proxied = Nodes.of(names, new Credentials(false, null, null, null), false, new Throwing());
     try {
-      // The second name has the address first, and gets another node when the first name claims it.
+      // Look up the second name before the first. The lookup of the first name then replaces the connection of the second.
       proxied.directory.given.get(1).lookUp(0, proxied).join();
       proxied.directory.tryAll().join();
       assertEquals(2, proxied.directory.all().stream().filter(Node::isUp).count());
