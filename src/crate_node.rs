@@ -5,10 +5,8 @@
 
 #![forbid(unsafe_code)]
 
-pub use quoral_api::*;
+pub use quoral_frontend::*;
 
-pub mod frontend;
-pub mod lua;
 pub mod mailbox;
 pub mod node;
 pub mod rpc;

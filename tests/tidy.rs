@@ -247,7 +247,7 @@ fn check_confined(file: &str, text: &str) -> Vec<String> {
 
 /// The log lines outside the node's crate whose target would begin with another name, where operators' filters miss them.
 fn check_log_targets(file: &str, text: &str) -> Vec<String> {
-    if room_of(file).is_none_or(|room| ["node", "rpc", "frontend"].contains(&room)) {
+    if room_of(file).is_none_or(|room| ["node", "rpc"].contains(&room)) {
         return Vec::new();
     }
     let module = file.trim_start_matches("src/").trim_end_matches(".rs").trim_end_matches("/mod");

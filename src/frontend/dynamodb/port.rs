@@ -124,7 +124,7 @@ impl Port {
         logged.retain(|at| *at + LOG_PERIOD > now);
         if logged.len() < LOG_LINES {
             logged.push(now);
-            tracing::warn!(%request_id, operation, error = ?error.message, "a DynamoDB request has an unknown outcome");
+            tracing::warn!(target: "quoral::frontend::dynamodb::port", %request_id, operation, error = ?error.message, "a DynamoDB request has an unknown outcome");
         }
     }
 

@@ -148,7 +148,7 @@ pub async fn serve(
         tokio::spawn(async move {
             let serving = serve_one(connection, services, call_admission, keep_alive, go_away);
             if let Err(error) = gathering(serving).await {
-                tracing::debug!(%error, "a client's connection ended");
+                tracing::debug!(target: "quoral::frontend::grpc::http2", %error, "a client's connection ended");
             }
         });
     }

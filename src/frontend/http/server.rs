@@ -127,7 +127,7 @@ async fn serve_one(connection: Connection, routes: Arc<dyn Routes>, go_away: GoA
     tokio::select! {
         biased;
         ended = served => if let Err(error) = ended {
-            tracing::debug!(%error, "an HTTP connection ended");
+            tracing::debug!(target: "quoral::frontend::http::server", %error, "an HTTP connection ended");
         },
         () = client.overdue() => return,
     }

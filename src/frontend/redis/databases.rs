@@ -76,7 +76,7 @@ pub async fn warn_of_keyspaces(server: &Server) {
                 Some(_) => "its policy can't be changed, so name another keyspace there".to_owned(),
                 None => format!("`quoral keyspace create {name} --conflicts cas` makes one"),
             };
-            tracing::warn!("redis.databases names {name:?}, which is no `cas` keyspace: {advice}");
+            tracing::warn!(target: "quoral::frontend::redis::databases", "redis.databases names {name:?}, which is no `cas` keyspace: {advice}");
         }
         told = unfit;
         if maps.changed().await.is_err() {

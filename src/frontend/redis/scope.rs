@@ -198,7 +198,7 @@ impl Scope {
             if warned.is_none_or(|at| at + WARN_EVERY <= now) {
                 *warned = Some(now);
                 let text = String::from_utf8_lossy(text);
-                tracing::warn!(keyspace = self.keyspace(), "a Redis client was refused: {text}");
+                tracing::warn!(target: "quoral::frontend::redis::scope", keyspace = self.keyspace(), "a Redis client was refused: {text}");
             }
         }
         checked
