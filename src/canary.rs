@@ -77,6 +77,10 @@ pub enum Canary {
     OwnClockDecides,
     /// A new owner of a partition accepts hints of any age, because it has purged nothing itself.
     NewCopyTakesOldHints,
+    /// No purge waits for the hints of fallbacks, which may then bring a deleted key back.
+    FallbacksNotAwaited,
+    /// The hint of a fallback gets too old like any other, and no purge waits for it. So a sloppy write may be lost.
+    OnlyCopiesAge,
     /// Rule 1 of the feed: a record that comes by a hint or a repair gets no entry in the journal.
     RepairUnlisted,
     /// Rule 1 of the feed: two entries get the same position if the clock has not moved.
@@ -197,7 +201,7 @@ impl Canary {
         Canary::LookBackOff,
     ];
 
-    /// All canaries but those of [`Canary::FEED`], and those of indexes, sites, offers and consent, which `tests/rooms` plants.
+    /// The canaries that the swarm of `tests/sim` must find. The others are planted by the tests of their subjects.
     pub const ALL: [Canary; 26] = [
         Canary::AckBeforeSync,
         Canary::UnsyncedRead,
@@ -220,7 +224,7 @@ impl Canary {
         Canary::PurgedUnasked,
         Canary::PurgedAtOnce,
         Canary::PurgedBlindly,
-        Canary::HintNeverTooOld,
+        Canary::FallbacksNotAwaited,
         Canary::ExchangeOneWay,
         Canary::RecordForgotten,
         Canary::LostDiskAnswers,

@@ -177,6 +177,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'quoral_hints_only_copies{job="quoral"}', values: 18x20 }
+      - { series: 'quoral_hints_only_copies{job="quoral-well"}', values: 18x9 0x10 }
+    promql_expr_test:
+      - { eval_time: 14m, expr: *firing, exp_samples: [] }
+      - { eval_time: 16m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralHintsAreOnlyCopies", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'quoral_repair_age_seconds{job="quoral"}', values: 3601+60x35 }
       - { series: 'quoral_repair_age_seconds{job="quoral-well"}', values: 1800000000x2 60x33 }
     promql_expr_test:

@@ -160,6 +160,14 @@ groups:
           summary: "{{ $labels.instance }} keeps no hints for some writes that a replica misses."
           runbook: docs/trouble.md#writes-have-no-hint
 
+      - alert: QuoralHintsAreOnlyCopies
+        expr: quoral_hints_only_copies > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps hints that may be the only copies of acknowledged writes. Keep its disk."
+          runbook: docs/trouble.md#hints-are-the-only-copies
+
       # A new keyspace counts as very old until its first comparison.
       - alert: QuoralRepairBehind
         expr: quoral_repair_age_seconds > 3600

@@ -37,6 +37,8 @@ pub struct NodeView {
     pub hints_per_second: u64,
     pub hints_refused: u64,
     pub hints_refusal: String,
+    /// The hints that the node itself keeps as a fallback.
+    pub only_copies: u64,
     /// For each partition there is a time at which its replicas were last proved equal. This is the oldest of
     /// these times, for the partitions that the node owns.
     pub proved: WallMs,
@@ -113,6 +115,7 @@ pub struct Observed {
     pub disks: KnownDisks,
     /// The nodes that copy no partitions now, because their disks are too full.
     pub without_room: BTreeSet<NodeId>,
+    pub hints: HintsView,
 }
 
 /// The hints that one node (the holder) stores for another one (the target).
@@ -130,6 +133,13 @@ pub struct HintLogView {
 pub struct HintsView {
     pub logs: Vec<HintLogView>,
     pub silent: Vec<NodeId>,
+}
+
+impl HintsView {
+    /// How many hints this node keeps as a fallback. They may be the only copies of sloppy writes.
+    pub fn only_copies_on(&self, holder: NodeId) -> u64 {
+        self.logs.iter().filter(|log| log.holder == holder).map(|log| log.kept.only_copies).sum()
+    }
 }
 
 /// What the background jobs of one node do.

@@ -11,7 +11,7 @@ use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use crate::cli::columns;
 use crate::proto;
-use crate::report::status::words::refused_line;
+use crate::report::status::words::{only_copies_words, refused_line};
 use crate::types::time::WallMs;
 
 /// The time between two requests of `hints wait`.
@@ -124,6 +124,7 @@ fn to_json(kept: &proto::HintsResponse) -> Value {
             "target_name": log.target_name,
             "target_state": log.target_state,
             "hints": log.hints,
+            "only_copies": log.only_copies,
             "bytes": log.bytes,
             "since_ms": log.since_ms,
             "delivered": log.delivered,
@@ -160,6 +161,10 @@ fn to_text(kept: &proto::HintsResponse) -> String {
         let head = ["ON", "FOR", "STATE", "HINTS", "SIZE", "SINCE", "DONE", "RATE", "NOT KEPT"];
         columns::table(&head, &rows)
     };
+    for log in kept.logs.iter().filter(|log| log.only_copies > 0) {
+        let words = only_copies_words(&log.holder_name, log.only_copies);
+        text.push_str(&format!("{words} for {}\n", log.target_name));
+    }
     for log in kept.logs.iter().filter(|log| log.refused > 0) {
         let target = format!("{} on {}", log.target_name, log.holder_name);
         text.push_str(&refused_line(&target, log.refused, &log.refusal));

@@ -3,8 +3,8 @@
 //! Rules, each with a script in `scripts/hint_*.txt`:
 //! 1. When the target is reachable, its hints are loaded page by page and sent, oldest first. Before that
 //!    nothing is sent.
-//! 2. A hint is deleted when the target has stored it, or when it is too old, and in no other case. A hint
-//!    that was refused or lost is sent again in the next pass.
+//! 2. A hint is deleted when the target has stored it for good, or when it is too old, and in no other case. Any other hint
+//!    is sent again in the next pass.
 //! 3. The bytes in flight stay within a window. The window grows while the target answers about as fast as it
 //!    can. It is halved, at most once in a round trip, when answers take longer than that: then other
 //!    requests, clients' among them, wait in the queues of the target. (The idea is that of LEDBAT, RFC 6817.
@@ -56,6 +56,8 @@ pub struct Loaded {
 pub enum Answer {
     /// The target has stored the hint durably.
     Stored,
+    /// The target has stored the hint, which may be an only copy, but may soon be no owner of the key.
+    StoredForNow,
     /// The target does not accept the hint, because it is too old.
     TooOld,
     /// The target can't store the hint now.
@@ -252,7 +254,7 @@ impl Delivery {
                 self.window = (self.window / 2).max(self.pace.window.0);
                 self.pause_end = now + self.pace.pause;
             }
-            Answer::Lost => {}
+            Answer::StoredForNow | Answer::Lost => {}
         }
         self.pump(now, effects);
     }

@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! 1. Either all heirs get the hint, or it stays: one batch deletes it and writes the new ones.
-//! 2. The usual limits apply to the new hints. If one is reached, the old hint stays, and this is tried again
-//!    later.
+//! 2. If a limit is reached, the old hint stays, and this is tried again later. The limits on all hints together may be exceeded by the
+//!    new hints of one old hint. Otherwise a node that is full of hints for a former member could never get rid of them.
 
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
@@ -16,7 +16,7 @@ use crate::storage::{Batch, schema};
 use crate::types::ids::NodeId;
 use crate::types::time::WallMs;
 
-use super::queue::{Book, Hint, NoHint, forget};
+use super::queue::{Body, Book, Hint, NoHint, forget};
 
 /// What must happen to a hint whose target has left the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,18 +70,25 @@ impl Book {
         heirs: &[NodeId],
     ) -> Result<HandedOn, NoHint> {
         let mut handed_on = HandedOn { batch: forget(from, hint), counted: Vec::new() };
+        let Hint { at, stands_in, .. } = *hint;
+        let body = Body { at, storage_key: &hint.storage_key, record: &hint.record, stands_in };
+        let excess = hint.bytes.saturating_mul(heirs.len() as u64);
         for heir in heirs {
-            let at = hint.at;
-            match self.add_of(now, at, *heir, &hint.storage_key, &hint.record, hint.stands_in) {
+            match self.add_of(now, *heir, &body, excess) {
                 Ok(new) => {
                     handed_on.batch.writes.extend(new.batch.writes);
                     handed_on.counted.push((*heir, new.seq, new.bytes));
                 }
                 Err(why) => {
-                    handed_on.counted.iter().for_each(|(heir, seq, bytes)| self.strike(*heir, *seq, *bytes));
+                    for (heir, seq, bytes) in handed_on.counted {
+                        self.strike(heir, seq, bytes, stands_in);
+                    }
                     return Err(why);
                 }
             }
+        }
+        if stands_in {
+            self.renumbered = self.last();
         }
         assert_eq!(handed_on.counted.len(), heirs.len(), "a hint is only deleted when each heir gets one");
         Ok(handed_on)
@@ -138,6 +145,22 @@ mod tests {
         assert_eq!(hint_action(&map, NodeId(1), b"junk"), HintAction::Dropped);
     }
 
+    #[test]
+    fn a_node_that_is_full_of_hints_for_a_former_member_hands_them_on() {
+        let storage = MemoryStorage::default();
+        let window = Duration::from_secs(60);
+        let limits = Limits { window, target_bytes: 10_000, total_bytes: 500, disk_percent: 10 };
+        let mut book = Book::load(&storage, limits).expect("readable");
+        while let Ok(new) = book.add(NOW, GONE, b"dkey", b"record", true) {
+            storage.write(&new.batch).expect("written");
+        }
+        let hints = page(&storage, GONE, 0, 2, u64::MAX).expect("readable").hints;
+        let heirs = [2, 3, 4].map(NodeId);
+        book.hand_on(NOW, GONE, &hints[0], &heirs).expect("one hint may exceed the limit");
+        book.strike(GONE, hints[0].seq, hints[0].bytes, true);
+        assert_eq!(book.hand_on(NOW, GONE, &hints[1], &heirs), Err(NoHint::TotalBytes));
+    }
+
     /// Either all heirs get the hint or none. If the node keeps the hint as a fallback, reads find the record
     /// both before and after that.
     #[test]
@@ -159,7 +182,7 @@ mod tests {
 
         let handed_on = book.hand_on(later, GONE, &hint, &[NodeId(2), NodeId(4)]).expect("there is room");
         storage.write(&handed_on.batch).expect("written");
-        book.strike(GONE, hint.seq, hint.bytes);
+        book.strike(GONE, hint.seq, hint.bytes, true);
         assert_eq!((pages(GONE), book.accounts()[&GONE].bytes), (vec![], 0));
         for heir in [NodeId(2), NodeId(4)] {
             let theirs = pages(heir);

@@ -10,6 +10,8 @@ pub struct KeptHints {
     pub target: NodeId,
     /// The number of hints for that node.
     pub hints: u64,
+    /// How many of them this node keeps as a fallback. They may be the only copies of sloppy writes.
+    pub only_copies: u64,
     /// The size of the keys and values of these hints, in bytes.
     pub bytes: u64,
     /// When the first of these hints was stored, counted from the last time that the target had all its
@@ -27,4 +29,13 @@ pub struct KeptHints {
     pub refused: u64,
     /// Why the last of these writes has no hint; empty if there is none.
     pub refusal: String,
+}
+
+/// The sequence numbers of the hints that a node keeps as a fallback, for all targets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct OnlyCopies {
+    /// None has a greater number.
+    pub newest: u64,
+    /// All with smaller numbers are deleted, and so are the hints that have replaced them.
+    pub deleted_below: u64,
 }

@@ -10,18 +10,19 @@
 //! A replica that answers nothing at all gets a hint when the write has lasted for `HINT_SILENT_AFTER`, even if its
 //! connection is still open.
 //!
-//! A *fallback* is a node that takes a write in place of a home replica, if the client allowed that
-//! (`sloppy`). The hint is then the only copy of the write on that node, and reads can find it by its key.
+//! A *fallback* is a node that takes a write in place of a home replica, if the client allowed that (`sloppy`). Reads can find its hint
+//! by the key. The code calls such a hint an *only copy*, because no home replica may have the write, and then anti-entropy can't help.
+//! So an only copy is delivered at any age, and all purges wait for it (`src/tombstone/fallbacks.rs`). While the owners of its key change,
+//! it stays until a target has it that owns the key before and after the change, or until the change has ended.
 //!
 //! Caveats:
 //! - Some writes get no hint, because there are limits: a time, a share of the disk, and any number of bytes that the
 //!   operator has set. A start reads all hints, so it takes longer while there are many. A hint is also lost if its disk is lost. Anti-entropy then makes the replicas equal.
 //!   At a limit the write itself goes on, unless it is sloppy and the hint would be its only copy.
-//! - Anti-entropy can't help if no home replica has the write, but only fallbacks. Such a write is lost if the
-//!   hint can't be delivered any more (see the last point).
+//! - A node that leaves the cluster takes its undelivered hints along. The plan warns of its only copies.
 //! - Each write has a hint of its own, even if a key is written many times. Records merge in any order, so a
 //!   delivery can be interrupted, and a hint can be sent twice.
-//! - A hint that is older than `hints.window_ms` (the *window*) could bring back a key that was deleted and
+//! - No purge waits for the other hints. One that is older than `hints.window_ms` (the *window*) could bring back a key that was deleted and
 //!   purged since. So its target accepts it only if the target has owned the key, and has purged nothing, since the hint was
 //!   written (`src/replica/last_purge.rs`). That is so while the target is away, and for some minutes after that.
 

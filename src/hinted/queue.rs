@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::kept::OnlyCopies;
 use super::numbers::Numbers;
 use super::progress::Rate;
 use crate::storage::schema;
@@ -35,10 +36,13 @@ use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs, millis};
 
+/// The date of a hint that never gets too old, because all purges wait for it (`src/tombstone/fallbacks.rs`).
+pub const AGELESS: WallMs = WallMs(u64::MAX);
+
 /// The limits on the hints that a node stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// How long hints are stored for a target that is away, and how old a hint may get. If it is zero, no
+    /// How long hints are stored for a target that is away, and how old a hint with a date may get. If it is zero, no
     /// hints are stored.
     pub window: Duration,
     /// The most bytes of hints for one target.
@@ -54,7 +58,11 @@ pub struct Limits {
 pub struct Account {
     /// The number of stored hints for the target.
     pub hints: u64,
-    /// The size of the keys and values of these hints, in bytes.
+    /// How many of them this node keeps as a fallback. One that was damaged after it was counted stays in this number.
+    only_copies: u64,
+    /// The sequence number of the last of these.
+    newest_only_copy: u64,
+    /// The size of the keys and values of all hints for the target, in bytes.
     pub bytes: u64,
     /// When the first of these hints was stored, counted from the last time that the target had all its
     /// hints.
@@ -114,7 +122,7 @@ pub struct NewHint {
 pub struct Hint {
     /// The sequence number of the hint.
     pub seq: u64,
-    /// When the write was made, by the clock of the node that stores the hint.
+    /// When the write was made, by the clock of the node that stores the hint, or [`AGELESS`].
     pub at: WallMs,
     /// The storage key of the record.
     pub storage_key: Vec<u8>,
@@ -138,13 +146,20 @@ pub struct HintPage {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Body<'a> {
-    at: WallMs,
+pub(super) struct Body<'a> {
+    pub at: WallMs,
     #[serde(borrow, serialize_with = "in_one_piece")]
-    storage_key: &'a [u8],
+    pub storage_key: &'a [u8],
     #[serde(borrow, serialize_with = "in_one_piece")]
-    record: &'a [u8],
-    stands_in: bool,
+    pub record: &'a [u8],
+    pub stands_in: bool,
+}
+
+impl<'a> Body<'a> {
+    /// `None` if the stored hint is damaged.
+    fn read(key: &[u8], value: &'a [u8]) -> Option<Body<'a>> {
+        postcard::from_bytes(schema::open(key, value).ok()?).ok()
+    }
 }
 
 /// Serde would pass a slice byte by byte. The encoding is the same.
@@ -163,6 +178,10 @@ pub struct Book {
     /// The size of the disk in bytes; `None` if it is not known.
     disk: Option<u64>,
     last: u64,
+    /// The sequence number of the last hint that this node has kept as a fallback.
+    newest_only_copy: u64,
+    /// An only copy up to this number may replace one with any smaller number, because a hint gets a new number when it is handed on.
+    pub(super) renumbered: u64,
 }
 
 fn length(bytes: usize) -> u64 {
@@ -180,20 +199,52 @@ impl Book {
         let accounts = BTreeMap::new();
         let missed = BTreeMap::new();
         let disk = storage.disk_space().map(|disk| disk.size);
-        let mut book = Book { limits, accounts, counted: BTreeMap::new(), missed, disk, last: 0 };
+        let counted = BTreeMap::new();
+        let mut book =
+            Book { limits, accounts, counted, missed, disk, last: 0, newest_only_copy: 0, renumbered: 0 };
         let (from, to) = schema::hint_range(None);
         storage.scan(Bound::Included(&from), Bound::Excluded(&to), false, &mut |key, value| {
             if let Some((target, seq)) = schema::split_hint_key(key) {
-                let account = book.accounts.entry(target).or_default();
-                account.hints += 1;
-                account.bytes += length(key.len() + value.len());
-                account.since = account.since.or(Some(kept_at(seq)));
-                book.counted.entry(target).or_default().add(seq);
-                book.last = book.last.max(seq);
+                let stands_in = Body::read(key, value).is_some_and(|body| body.stands_in);
+                book.count(kept_at(seq), target, seq, length(key.len() + value.len()), stands_in);
             }
             true
         })?;
+        book.renumbered = book.last;
         Ok(book)
+    }
+
+    fn count(&mut self, now: WallMs, target: NodeId, seq: u64, bytes: u64, stands_in: bool) {
+        let account = self.accounts.entry(target).or_default();
+        account.hints += 1;
+        account.bytes += bytes;
+        account.since.get_or_insert(now);
+        if stands_in {
+            account.only_copies += 1;
+            account.newest_only_copy = seq;
+            self.newest_only_copy = self.newest_only_copy.max(seq);
+        }
+        self.counted.entry(target).or_default().add(seq);
+        self.last = self.last.max(seq);
+    }
+
+    /// How many hints this node keeps for `target` as a fallback.
+    pub fn only_copies_for(&self, target: NodeId) -> u64 {
+        match (self.accounts.get(&target), self.next_after(target, 0)) {
+            (Some(account), Some(oldest)) if oldest <= account.newest_only_copy => account.only_copies,
+            _ => 0,
+        }
+    }
+
+    /// The sequence numbers of all hints that this node keeps as a fallback.
+    pub fn only_copies(&self) -> OnlyCopies {
+        let targets = self.accounts.keys().filter(|target| self.only_copies_for(**target) > 0);
+        let deleted_below = match targets.filter_map(|target| self.next_after(*target, 0)).min() {
+            None => self.newest_only_copy + 1,
+            Some(oldest) if oldest <= self.renumbered => 0,
+            Some(oldest) => oldest,
+        };
+        OnlyCopies { newest: self.newest_only_copy, deleted_below }
     }
 
     /// Numbers about the stored hints for each target.
@@ -253,27 +304,24 @@ impl Book {
         if self.limits.window.is_zero() || is_late {
             return Err(NoHint::Window);
         }
-        self.add_of(now, at, target, storage_key, record, stands_in)
+        self.add_of(now, target, &Body { at, storage_key, record, stands_in }, 0)
     }
 
-    /// Counts a hint for a record that was written at the time `at`, unless it exceeds the limits on bytes.
+    /// Counts a hint, unless it exceeds the limits on bytes. All hints together may exceed theirs by `excess` bytes.
     pub(super) fn add_of(
         &mut self,
         now: WallMs,
-        at: WallMs,
         target: NodeId,
-        storage_key: &[u8],
-        record: &[u8],
-        stands_in: bool,
+        body: &Body<'_>,
+        excess: u64,
     ) -> Result<NewHint, NoHint> {
         let seq = (now.0 << 16).max(self.last + 1);
         let key = schema::hint_key(target, seq);
         // Encoding can't fail: a Vec grows as needed, and serializing the body never returns an error.
-        let body = Body { at, storage_key, record, stands_in };
-        let body = postcard::to_extend(&body, Vec::new()).expect("a Vec takes any hint");
-        let value = schema::seal(&key, &body);
+        let encoded = postcard::to_extend(body, Vec::new()).expect("a Vec takes any hint");
+        let value = schema::seal(&key, &encoded);
         let bytes = length(key.len() + value.len());
-        let total = self.bytes().saturating_add(bytes);
+        let total = self.bytes().saturating_add(bytes).saturating_sub(excess);
         let of_disk = self.disk.map_or(u64::MAX, |disk| disk / 100 * self.limits.disk_percent);
         let account = self.accounts.entry(target).or_default();
         if account.bytes.saturating_add(bytes) > self.limits.target_bytes {
@@ -285,15 +333,11 @@ impl Book {
         if total > of_disk {
             return Err(NoHint::DiskShare);
         }
-        account.hints += 1;
-        account.bytes += bytes;
-        account.since.get_or_insert(now);
-        self.counted.entry(target).or_default().add(seq);
-        self.last = seq;
+        self.count(now, target, seq, bytes, body.stands_in);
         let mut batch = Batch::new();
         batch.put(key, value);
-        if stands_in {
-            batch.put(schema::stand_in_key(storage_key, target, seq), Vec::new());
+        if body.stands_in {
+            batch.put(schema::stand_in_key(body.storage_key, target, seq), Vec::new());
         }
         Ok(NewHint { target, seq, batch, bytes })
     }
@@ -318,10 +362,11 @@ impl Book {
 
     /// Subtracts the hint with the number `seq` from the counts, because it was deleted or could not be written. A second call
     /// for the same hint does nothing.
-    pub fn strike(&mut self, target: NodeId, seq: u64, bytes: u64) {
+    pub fn strike(&mut self, target: NodeId, seq: u64, bytes: u64, stands_in: bool) {
         let was_counted = self.counted.get_mut(&target).is_some_and(|counted| counted.remove(seq));
         if let Some(account) = self.accounts.get_mut(&target).filter(|_| was_counted) {
             account.hints = account.hints.saturating_sub(1);
+            account.only_copies = account.only_copies.saturating_sub(stands_in.into());
             account.bytes = account.bytes.saturating_sub(bytes);
         }
     }
@@ -418,7 +463,7 @@ fn look_for_key(
             continue;
         };
         // Reads leave out a damaged hint. The delivery finds and counts it.
-        let body = schema::open(&key, &value).ok().and_then(|body| postcard::from_bytes::<Body>(body).ok());
+        let body = Body::read(&key, &value);
         // Reads also leave out a hint that is too old: the key may have been deleted since, and its tombstone
         // purged.
         let body = body.filter(|body| body.storage_key == storage_key && !is_too_old(body.at));
@@ -450,8 +495,7 @@ pub fn page(
         }
         let size = length(key.len() + value.len());
         read += size;
-        let body = schema::open(key, value).ok().and_then(|body| postcard::from_bytes::<Body>(body).ok());
-        match body {
+        match Body::read(key, value) {
             Some(body) => page.hints.push(Hint {
                 seq,
                 at: body.at,

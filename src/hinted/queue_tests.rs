@@ -25,7 +25,7 @@ fn add(book: &mut Book, storage: &MemoryStorage, now: WallMs, target: NodeId) ->
 /// Subtracts the oldest hints of a target, which have `bytes` bytes each.
 fn strike_oldest(book: &mut Book, target: NodeId, hints: u64, bytes: u64) {
     for _ in 0..hints {
-        book.strike(target, book.next_after(target, 0).expect("a hint"), bytes);
+        book.strike(target, book.next_after(target, 0).expect("a hint"), bytes, false);
     }
 }
 
@@ -71,7 +71,7 @@ fn the_book_knows_the_next_hint_and_subtracts_each_one_once() {
     let mut book = Book::load(&storage, limits()).expect("readable");
     let [first, second, third] = [(); 3].map(|()| add(&mut book, &storage, NOW, A).expect("kept"));
     for _ in 0..2 {
-        book.strike(A, second.seq, second.bytes);
+        book.strike(A, second.seq, second.bytes, false);
     }
     assert_eq!((book.accounts()[&A].hints, book.bytes()), (2, first.bytes + third.bytes));
     let next = [0, first.seq, third.seq].map(|after| book.next_after(A, after));
@@ -202,6 +202,26 @@ fn hints_are_workable_only_since_their_target_is_back() {
         (backlog.oldest.as_secs(), backlog.workable.as_secs())
     };
     assert_eq!([seconds(&book, 2), seconds(&book, 60)], [(8, 2), (8, 5)]);
-    book.strike(B, last.seq, last.bytes);
+    book.strike(B, last.seq, last.bytes, false);
     assert_eq!(seconds(&book, 60), (8, 0));
+}
+
+#[test]
+fn only_copies_are_counted_after_a_restart_and_a_damaged_one_is_not_awaited_for_ever() {
+    let storage = MemoryStorage::default();
+    let mut book = Book::load(&storage, limits()).expect("readable");
+    let [first, second, spare] = [true, true, false].map(|stands_in| {
+        let new = book.add(NOW, A, b"dkey", b"record", stands_in).expect("kept");
+        storage.write(&new.batch).expect("written");
+        new
+    });
+    let held = |book: &Book| (book.only_copies_for(A), book.only_copies().deleted_below);
+    assert_eq!(held(&book), (2, first.seq));
+    let again = Book::load(&storage, limits()).expect("readable");
+    assert_eq!(held(&again), (2, 0), "they may have been handed on before the restart");
+    book.strike(A, first.seq, first.bytes, true);
+    assert_eq!(held(&book), (1, second.seq));
+    // Nobody can tell what kind a damaged hint was.
+    book.strike(A, second.seq, second.bytes, false);
+    assert_eq!((held(&book), book.next_after(A, 0)), ((0, second.seq + 1), Some(spare.seq)));
 }

@@ -101,6 +101,8 @@ pub struct Brings {
     pub ready_indexes: bool,
     /// Whether keyspaces can have histories, with their outboxes, volumes and peer requests (`src/history/mod.rs`).
     pub history: bool,
+    /// Whether the hint of a fallback is delivered at any age, because all nodes wait for it before they purge (`src/tombstone/fallbacks.rs`).
+    pub ageless_hints: bool,
 }
 
 impl ReleaseLevel {
@@ -160,6 +162,7 @@ impl ReleaseLevel {
             extended_tables: level >= 14,
             ready_indexes: level >= 14,
             history: level >= 14,
+            ageless_hints: level >= 15,
         }
     }
 }

@@ -149,6 +149,8 @@ pub struct Metrics {
     pub hints_handed_on: Counter,
     /// Hints that are stored now.
     pub hints_waiting: Gauge<u64, AtomicU64>,
+    /// Hints that are stored now as a fallback.
+    pub hints_only_copies: Gauge<u64, AtomicU64>,
     /// Bytes of the hints that are stored now.
     pub hint_bytes: Gauge<u64, AtomicU64>,
     /// Deleted records of dropped keyspaces.
@@ -406,6 +408,11 @@ impl Default for Metrics {
                 Counter::default()
             ),
             hints_waiting: register!("hints_waiting", "Hints that are stored now", Gauge::default()),
+            hints_only_copies: register!(
+                "hints_only_copies",
+                "Hints that are stored now and may be the only copies of sloppy writes",
+                Gauge::default()
+            ),
             hint_bytes: register!("hint_bytes", "Bytes of the hints that are stored now", Gauge::default()),
             swept_records: register!(
                 "swept_records",

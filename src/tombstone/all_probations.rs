@@ -38,13 +38,13 @@ impl AllProbations {
     }
 
     /// `keyspaces` are all that exist. The probations of others are dropped.
-    pub fn advance(&mut self, now: Now, keyspaces: &BTreeMap<KeyspaceId, Mirrored>) {
+    pub fn advance(&mut self, keyspaces: &BTreeMap<KeyspaceId, (Now, Mirrored)>) {
         self.keyspaces.retain(|id, _| keyspaces.contains_key(id));
         let length = self.times.probation();
-        for (id, mirrored) in keyspaces {
+        for (id, (now, mirrored)) in keyspaces {
             let of_keyspace = self.keyspaces.entry(*id).or_default();
-            of_keyspace.messages.advance(now, length, mirrored);
-            of_keyspace.repeats.advance(now, length.max(REQUEST_MEMORY), mirrored);
+            of_keyspace.messages.advance(*now, length, mirrored);
+            of_keyspace.repeats.advance(*now, length.max(REQUEST_MEMORY), mirrored);
         }
     }
 

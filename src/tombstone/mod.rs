@@ -11,7 +11,7 @@
 //!
 //! # Rules
 //!
-//! Each has a script in `scripts`. `reap_model.rs` tries all orders of events.
+//! Each has a script in `scripts`. `reap_model.rs` and `fallbacks_model.rs` try all orders of events.
 //!
 //! 1. **A replica begins *probations*, each with a cutoff: its own time minus the grace.** So one wrong clock purges nothing early.
 //! 2. **A record that is stored after a probation began, and died by its cutoff, is *late* for it.** Such records are rare. If a tree
@@ -26,6 +26,9 @@
 //! 6. **Old messages and hints are refused.** A record that was read or made longer ago than `repair.message_age_ms` is not stored. A
 //!    hint that is older than `hints.window_ms` is stored only by a replica that has owned the key, and has purged nothing, since the
 //!    hint was written (`src/replica/last_purge.rs`). The grace is longer than both times together with the allowed clock skew.
+//! 7. **Outside `cas` keyspaces, a probation also waits for the hints of all fallbacks** ([`fallbacks`]). Such a hint may be the only copy
+//!    of a write, so it has no age, and rule 6 does not refuse it. Each member must report that the ones are gone which it had when the
+//!    wait of rule 3 ended. So a member that is away holds up these purges, even in the partitions that it does not own.
 //!
 //! [`dead_index`] finds the dead records by their time, and [`walk`] says where a job reads on in such an index.
 //!
@@ -39,12 +42,14 @@
 //! - Monotonic clocks measure how old a message or a fence is, and they stand still while a machine is suspended. So a
 //!   message that was delayed by this looks younger than it is, and may be stored.
 //! - Releases below level 14 have no probations. A node of this release answers their requests, but leads no purge that needs one of them.
+//! - A hint that a fallback has stored below level 15 has a date, and rule 6 may refuse it.
 //! - If a `siblings` record has a live version beside tombstones, it is kept whole, because the tombstones'
 //!   contexts are needed.
 
 pub mod all_probations;
 pub mod dead_index;
 pub mod due;
+pub mod fallbacks;
 pub mod probation;
 pub mod reap;
 pub mod walk;

@@ -1,4 +1,4 @@
-//! Lets a replica know that it has held its dead records for longer than a message lives: rules 1 to 3 of `src/tombstone/mod.rs`.
+//! Lets a replica know that it has held its dead records for longer than a message lives: rules 1 to 3 and 7 of `src/tombstone/mod.rs`.
 //!
 //! Several probations overlap, so records come due in a steady stream and not once in ten minutes.
 //!
@@ -46,10 +46,10 @@ impl PurgeTimes {
         WallMs(now.0.saturating_sub(millis(self.grace)))
     }
 
-    /// How long after its grace a record is due. A probation may begin one spacing late, and be found over one spacing late. Two more
-    /// allow for busy nodes.
+    /// How long after its grace a record is due. A probation may begin one spacing late, the fallbacks may be asked one spacing after
+    /// its end, and it may be found over one spacing after that. Two more allow for busy nodes.
     pub fn lag(self) -> Duration {
-        if is_skipped() { Duration::ZERO } else { self.probation() + 4 * self.spacing() }
+        if is_skipped() { Duration::ZERO } else { self.probation() + 5 * self.spacing() }
     }
 
     /// The time up to which the probations of all replicas should be over.
@@ -93,6 +93,8 @@ pub struct Now {
     pub wall: WallMs,
     /// See [`PurgeTimes::cutoff`].
     pub cutoff: WallMs,
+    /// The hints that fallbacks had at this moment are gone (rule 7). In a keyspace without fallbacks it is `mono`.
+    pub hints_gone: Mono,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -155,7 +157,7 @@ impl Probations {
             let wait = mirrored.wait(probation.began_by_wall, length);
             probation.waits_since = wait.map(|_| probation.waits_since.unwrap_or(now.mono));
             probation.is_over =
-                probation.waits_since.zip(wait).is_some_and(|(since, wait)| since + wait < now.mono);
+                probation.waits_since.zip(wait).is_some_and(|(since, wait)| since + wait < now.hints_gone);
         }
         if let Some(newest) = self.kept.iter().rposition(|probation| probation.is_over) {
             self.kept.drain(..newest);
@@ -214,8 +216,8 @@ mod tests {
     const TREE: PartitionId = PartitionId(0);
 
     fn advance(probations: &mut Probations, mono_ms: u64, wall_ms: u64, mirrored: &Mirrored) {
-        let now =
-            Now { mono: Mono(mono_ms * 1_000), wall: WallMs(wall_ms), cutoff: WallMs(wall_ms - GRACE_MS) };
+        let mono = Mono(mono_ms * 1_000);
+        let now = Now { mono, wall: WallMs(wall_ms), cutoff: WallMs(wall_ms - GRACE_MS), hints_gone: mono };
         probations.advance(now, Duration::from_millis(LENGTH_MS), mirrored);
     }
 

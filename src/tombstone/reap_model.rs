@@ -6,7 +6,7 @@
 //! That stands for read repair, anti-entropy and transfers. A request to purge may arrive at any later time, often or never.
 //! That covers all later passes, so none is begun.
 //!
-//! The models in `tests/rooms/model` have the rest: `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
+//! `fallbacks_model.rs` has rule 7. The models in `tests/rooms/model` have the rest: `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -56,7 +56,7 @@ enum Bug {
 enum Scene {
     Restart,
     NewWrite,
-    /// A fallback keeps a hint with the old value for the last replica, and delivers it at any time.
+    /// A node keeps a hint with a date and the old value for the last replica, and delivers it at any time.
     OldHint,
     /// The grace ends with the second tick, but the leader's clock is far ahead.
     WrongClock,
@@ -104,8 +104,9 @@ impl Model {
         let is_ahead = self.scene == Scene::WrongClock && (at == 0 || self.has(Bug::OneClock));
         let cutoff = WallMs(if is_ahead { 100 } else { tick });
         let length = if self.has(Bug::ShortProbation) { TICK / 2 } else { TICK };
+        let mono = Mono(tick * 1_000_000);
         probations.advance(
-            Now { mono: Mono(tick * 1_000_000), wall: cutoff, cutoff },
+            Now { mono, wall: cutoff, cutoff, hints_gone: mono },
             length,
             &Mirrored::default(),
         );

@@ -317,7 +317,7 @@ pub const TAKEN_WITHIN: Duration = TIMEOUT_MAX;
 pub const SESSION_GET_BYTES: usize = 256 << 10;
 
 /// For how long the other nodes collect hints for a node that is unreachable. This is also the greatest age
-/// of a hint. A node that stays unreachable for longer is repaired by anti-entropy, or replaced.
+/// of a hint that is not a fallback's. A node that stays unreachable for longer is repaired by anti-entropy, or replaced.
 pub const HINT_WINDOW_DEFAULT: Duration = Duration::from_secs(3 * 3_600);
 /// The longest time for which nodes can be configured to collect hints. Tombstones must be kept for longer
 /// than hints, or an old hint could bring back a purged key. So a week here means that tombstones are kept

@@ -69,6 +69,20 @@ async fn without_home_replicas_a_sloppy_write_is_accepted_and_delivered_later() 
     let three = proto::PutRequest { acks: Some(proto::put_request::Acks::W(3)), ..sloppy("three") };
     let refused = kv(left[0]).put(three).await.expect_err("only two nodes run");
     assert_refused(&refused, Code::Unavailable, &["3 needed"]);
+    let holder = cluster.nodes[others[0]].id.clone();
+    let status = json(left[0], &["status"]);
+    let nodes = status["nodes"].as_array().expect("nodes");
+    let node = nodes.iter().find(|node| node["node_id"] == holder).expect("the fallback");
+    assert!(node["only_copies"].as_u64() >= Some(3), "{node}");
+    let words = format!(
+        "{} keeps {} hints that may be the only copies of sloppy writes",
+        node["name"].as_str().expect("a name"),
+        node["only_copies"]
+    );
+    let (status, _) = cli(&left[..1], &["status"]);
+    assert!(said(&status).contains(&words), "{}", said(&status));
+    let (list, _) = cli(&left[..1], &["hints", "list"]);
+    assert!(said(&list).contains("the only copies of sloppy writes for "), "{}", said(&list));
     // Hints survive a restart.
     cluster.nodes[others[0]].kill();
     cluster.nodes[others[0]].start();

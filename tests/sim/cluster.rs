@@ -413,7 +413,7 @@ impl Cluster {
         let is_over = |hint: &Hint| {
             let dropped = schema::split_range(&hint.storage_key)
                 .is_some_and(|(_, keyspace)| newest.as_ref().is_some_and(|map| map.has_dropped(keyspace)));
-            dropped || hint.at.0 + window < now
+            dropped || (!hint.stands_in && hint.at.0 + window < now)
         };
         for host in &self.hosts {
             self.seen_wrong.extend(self.hint_watch.saw(host.id, &*host.storage, disk, is_over));

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
+use quoral::hinted::queue::{Book, Limits};
 use quoral::node::store::job::{Incoming, Job, Origin};
 use quoral::replica::{last_purge, stored};
 use quoral::ring::layout::Member;
 use quoral::ring::preflist::homes;
+use quoral::ring::release::ReleaseLevel;
 use quoral::ring::transition::plans::StagedChange;
 use quoral::ring::transition::staging::ClusterEdit;
 use quoral::storage::{Storage, schema};
@@ -41,7 +43,7 @@ use crate::owners::{is_over, member, step_until};
 use crate::upkeep::{BRIEF, Purge, Upkeep};
 
 /// Tombstones are purged after about six seconds.
-const HASTY: Upkeep = Upkeep {
+pub const HASTY: Upkeep = Upkeep {
     interval_ms: 300,
     read_repair: true,
     window_ms: Some(600),
@@ -49,7 +51,7 @@ const HASTY: Upkeep = Upkeep {
     rate_bytes: None,
 };
 
-fn cluster(
+pub fn cluster(
     nodes: usize,
     offsets: u64,
     space: &Arc<Space>,
@@ -66,12 +68,12 @@ fn cluster(
 }
 
 /// A keyspace with three replicas.
-fn space(name: &str, sloppy: bool) -> Arc<Space> {
+pub fn space(name: &str, sloppy: bool) -> Arc<Space> {
     Arc::new(Space { name: name.into(), sloppy, ..default_space(3) })
 }
 
 /// The indexes of a key's home replicas, in order, and of the other nodes.
-fn places(cluster: &Cluster, space: &Space, key: &str) -> (Vec<usize>, Vec<usize>) {
+pub fn places(cluster: &Cluster, space: &Space, key: &str) -> (Vec<usize>, Vec<usize>) {
     let map = &cluster.first_map;
     let keyspace = map.keyspace(&space.name).expect("it is in the first map");
     let homes = homes(map, keyspace, map.partitions.of(Position::of(&space.name, key.as_bytes())));
@@ -81,20 +83,20 @@ fn places(cluster: &Cluster, space: &Space, key: &str) -> (Vec<usize>, Vec<usize
     (homes, others)
 }
 
-fn ask(node: usize, space: &Arc<Space>, level: u8) -> Ask {
+pub fn ask(node: usize, space: &Arc<Space>, level: u8) -> Ask {
     Ask { node, space: space.clone(), key: "k".into(), timeout_ms: 1_000, level: Some(level) }
 }
 
 /// What a request does.
 #[derive(Clone, Copy, PartialEq)]
-enum Deed {
+pub enum Deed {
     Put,
     Delete,
     Get,
 }
 
 /// Sends one request, which must succeed. Returns the operation.
-fn does(cluster: &mut Cluster, deed: Deed, ask: Ask) -> Op {
+pub fn does(cluster: &mut Cluster, deed: Deed, ask: Ask) -> Op {
     assert!(tries(cluster, deed, ask), "the request failed: {:?}", cluster.recorder.ops().pop());
     cluster.recorder.ops().pop().expect("an operation was recorded")
 }
@@ -126,17 +128,17 @@ fn run(cluster: &mut Cluster, ms: u64) {
 }
 
 /// All tombstones and expired values that are still stored, on any node.
-fn dead(cluster: &Cluster) -> Vec<Finding> {
+pub fn dead(cluster: &Cluster) -> Vec<Finding> {
     let now = WallMs(EPOCH_MS + cluster.now_ms());
     cluster.hosts.iter().flat_map(|host| g5_purged(host.id, &*host.storage, now)).collect()
 }
 
 /// How many records each node stores.
-fn records(cluster: &Cluster) -> Vec<usize> {
+pub fn records(cluster: &Cluster) -> Vec<usize> {
     cluster.hosts.iter().map(|host| holding(&*host.storage).len()).collect()
 }
 
-fn until_purged(cluster: &mut Cluster) {
+pub fn until_purged(cluster: &mut Cluster) {
     let until = cluster.now_ms() + 30_000;
     while !dead(cluster).is_empty() {
         assert!(cluster.now_ms() < until, "{:?}", dead(cluster));
@@ -145,13 +147,12 @@ fn until_purged(cluster: &mut Cluster) {
 }
 
 /// No canary, and the given one if this build contains canaries.
-fn with(canary: Canary) -> Vec<Option<Canary>> {
+pub fn with(canary: Canary) -> Vec<Option<Canary>> {
     if has_canaries() { vec![None, Some(canary)] } else { vec![None] }
 }
 
-/// A fallback keeps a hint with the request `first` for a home replica that can't be reached, and then loses
-/// its power. The key is deleted on all home replicas (by `first` or afterwards), and its tombstone is
-/// purged. After that the request `then` is sent, and the fallback comes back with its hint.
+/// A key is deleted on all home replicas (by `first` or afterwards), and its tombstone is purged. After that the request `then` is
+/// sent, and a node comes back that has a hint with the request `first`.
 fn hint_comes_late(first: Deed, then: Deed, canary: Option<Canary>) -> (Cluster, Arc<Space>) {
     let (mut cluster, space) = hint_outlives_purge(first, canary);
     let (homes, others) = places(&cluster, &space, "k");
@@ -164,29 +165,32 @@ fn hint_comes_late(first: Deed, then: Deed, canary: Option<Canary>) -> (Cluster,
     (cluster, space)
 }
 
-/// The first half of [`hint_comes_late`], up to the purge.
+/// The first half of [`hint_comes_late`]. The hint has a date, like one that a fallback has stored below level 15. It is put on the disk
+/// of the stopped fallback after the purge, which would wait for that node.
 fn hint_outlives_purge(first: Deed, canary: Option<Canary>) -> (Cluster, Arc<Space>) {
     let space = space("sloppy", true);
     let mut cluster = cluster(4, 0, &space, HASTY, canary);
     let (homes, others) = places(&cluster, &space, "k");
     let [fallback] = others[..] else { panic!("one of four nodes is no home replica") };
+    does(&mut cluster, Deed::Put, ask(homes[0], &space, 3));
     if first == Deed::Delete {
-        does(&mut cluster, Deed::Put, ask(homes[0], &space, 3));
+        does(&mut cluster, Deed::Delete, ask(homes[0], &space, 3));
     }
-    cluster.isolate(homes[2]);
-    run(&mut cluster, 2_500);
-    does(&mut cluster, first, ask(homes[0], &space, 3));
-    let kept = cluster.hosts[fallback].service().expect("it runs").coordinator.hints.count();
-    assert_eq!(kept, 1, "the fallback has a hint");
-    cluster.crash(fallback, 1, true);
-    cluster.rejoin(homes[2]);
-    // The links of the fallback stay cut, because it has no power.
-    run(&mut cluster, 2_500);
+    let storage = &*cluster.hosts[homes[0]].storage;
+    let storage_key = holding(storage).into_keys().next().expect("it has the key");
+    let record = stored::load(storage, &storage_key).expect("readable").expect("stored").record;
     if first == Deed::Put {
         does(&mut cluster, Deed::Delete, ask(homes[0], &space, 3));
     }
     until_purged(&mut cluster);
     assert_eq!(records(&cluster), [0; 4], "no node stores the key");
+    let limits = Limits { window: Duration::MAX, target_bytes: 1_000, total_bytes: 1_000, disk_percent: 100 };
+    cluster.crash(fallback, 1, true);
+    let storage = &*cluster.hosts[fallback].storage;
+    let (written, target) = (record.stamp().wall(), cluster.hosts[homes[2]].id);
+    let mut book = Book::load(storage, limits).expect("readable");
+    let hint = book.add(written, target, &storage_key, &codec::encode_record(&record), true);
+    storage.write(&hint.expect("there is room").batch).expect("written");
     (cluster, space)
 }
 
@@ -246,12 +250,16 @@ fn f04_a_new_owner_takes_no_old_write_from_before_its_time() {
     }
 }
 
-/// A hint is the only copy of a write. Its target has purged since, and starts with a clock by which the hint is too old.
+/// A hint with a date is the only copy of a write. Its target has purged since, and starts with a clock by which the hint is too old.
 #[test]
 fn a_hint_is_kept_while_two_clocks_disagree_on_its_age() {
     apart!();
     let space = Arc::new(Space { name: "single".into(), sloppy: true, ..default_space(1) });
-    let mut cluster = cluster(3, 0, &space, Upkeep::USUAL, None);
+    let weather = Weather { latency_min: 1, latency_max: 5, random_order: false, tick_ms: 1 };
+    let plain = Setup::plain(7, &[0; 3], weather);
+    let spaces = vec![plain.spaces[0].clone(), space.clone()];
+    let mut cluster = Cluster::new(Setup { spaces, level: ReleaseLevel(14), settle_ms: 3_600_000, ..plain });
+    cluster.until_ready(10_000);
     let (homes, others) = places(&cluster, &space, "k");
     let home = homes[0];
     cluster.crash(home, 1, false);

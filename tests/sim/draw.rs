@@ -273,12 +273,9 @@ fn lose_a_disk(draw: &mut Draw) {
     }
     draw.mix.lost_disk = true;
     draw.own_level = 0.0;
-    let hints_end = draw.setup.upkeep.window_ms.is_some();
     for space in &mut draw.setup.spaces {
-        let Space { n, w, sloppy, .. } = **space;
-        // The second copy may be a hint on a fallback, and hints expire here.
-        *space =
-            Arc::new(Space { n: n.max(2), w: w.max(2), sloppy: sloppy && !hints_end, ..(**space).clone() });
+        let Space { n, w, .. } = **space;
+        *space = Arc::new(Space { n: n.max(2), w: w.max(2), ..(**space).clone() });
     }
 }
 

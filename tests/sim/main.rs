@@ -26,6 +26,7 @@ mod dead_rows;
 mod deletes;
 mod draw;
 mod dynamodb;
+mod fallbacks;
 mod feed;
 mod founding;
 mod full_disks;

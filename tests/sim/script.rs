@@ -108,8 +108,6 @@ pub enum Step {
     Wait(u64),
     /// Waits until the last write began this many milliseconds ago.
     Age(u64),
-    /// Waits until all replicas have purged a tombstone.
-    Purged,
 }
 
 /// The cluster of a script.
@@ -271,7 +269,6 @@ impl Stage {
                 self.until_connected();
             }
             Step::Wait(ms) => self.cluster.run_for(ms),
-            Step::Purged => self.until("a tombstone is purged", |cluster| cluster.purged() > 0),
             Step::Age(ms) => {
                 let write = self.cluster.recorder.ops().into_iter().rfind(|op| !op.is_read());
                 let at = write.expect("the script has written").began_ms + ms;

@@ -2426,6 +2426,10 @@ pub struct NodeStatus {
     /// Not set if the node does not answer, or runs a release below level 14.
     #[prost(message, optional, tag = "30")]
     pub trends: ::core::option::Option<Trends>,
+    /// The hints that this node keeps as a fallback, for all other nodes. They may be the only copies of acknowledged sloppy writes.
+    /// 0 if the node does not answer.
+    #[prost(uint64, tag = "31")]
+    pub only_copies: u64,
 }
 /// Whether a node keeps up with its writes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2948,6 +2952,9 @@ pub struct HintLog {
     pub refused: u64,
     #[prost(string, tag = "14")]
     pub refusal: ::prost::alloc::string::String,
+    /// How many of the hints the holder keeps as a fallback. They may be the only copies of acknowledged sloppy writes.
+    #[prost(uint64, tag = "15")]
+    pub only_copies: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HintsResponse {

@@ -290,7 +290,8 @@ pub struct Store {
     #[prost(bool, tag = "2")]
     pub fresh: bool,
     /// If the record comes from a hint: when the hint was written, by the sender's clock, in milliseconds since
-    /// 1970. A hint that is older than the hint window is refused as TOO_OLD. 0 if it is no hint.
+    /// 1970. A hint that is older than the hint window is refused as TOO_OLD. 0 if it is no hint, and the greatest
+    /// number if it never gets too old.
     #[prost(uint64, tag = "3")]
     pub hinted_at_ms: u64,
     /// The outcome to remember for a write with a request id, in the format of src/replica/requests.rs. Empty if
@@ -1120,6 +1121,19 @@ pub mod refusal {
 pub struct KeptHints {
     #[prost(message, repeated, tag = "1")]
     pub targets: ::prost::alloc::vec::Vec<KeptFor>,
+    /// From level 15 on.
+    #[prost(message, optional, tag = "2")]
+    pub report: ::core::option::Option<FallbackReport>,
+}
+/// Which hints that the answering node has kept as a fallback are gone (src/tombstone/fallbacks.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FallbackReport {
+    #[prost(uint64, tag = "1")]
+    pub map_version: u64,
+    #[prost(uint64, tag = "2")]
+    pub newest: u64,
+    #[prost(uint64, tag = "3")]
+    pub gone_below: u64,
 }
 /// What the background jobs of the answering node do.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1150,6 +1164,8 @@ pub struct KeptFor {
     pub refused: u64,
     #[prost(string, tag = "10")]
     pub refusal: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "11")]
+    pub only_copies: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PullMapRequest {

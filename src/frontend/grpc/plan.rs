@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use tonic::{Code, Status};
 
 use super::convert;
-use crate::api::{ChangeNodesError, Observed};
+use crate::api::{ChangeNodesError, HintsView, Observed};
 use crate::proto::{self, change_nodes_request::Change};
+use crate::report::status::words::only_copies_words;
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::served::{Handicaps, Working};
 use crate::ring::transition::obstacles::Obstacle;
@@ -92,6 +93,8 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
     let mut warnings: Vec<String> = silent.map(silent_warning).collect();
     warnings.extend(next.as_ref().and_then(|next| map.zone_warning(next)));
     warnings.extend(next.as_ref().into_iter().flat_map(ClusterMap::quorum_warnings));
+    let leaving = next.iter().flat_map(|next| &next.plans.change).flat_map(|change| change.leaving.keys());
+    warnings.extend(leaving.filter_map(|node| only_copies_warning(map, &observed.hints, *node)));
     // The nodes that are staged to join are no members yet, so they were not asked.
     let mut working = observed.working.clone();
     working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
@@ -110,6 +113,23 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
 fn silent_warning(newcomer: &Member) -> String {
     let Member { name, address, .. } = newcomer;
     format!("{name} does not answer at {address}. Start it, or correct its `listen.advertise_peer`")
+}
+
+/// Warns if a node that leaves the cluster may take acknowledged sloppy writes with it.
+fn only_copies_warning(map: &ClusterMap, hints: &HintsView, node: NodeId) -> Option<String> {
+    let name = map.name_of(node);
+    if hints.silent.contains(&node) {
+        return Some(format!(
+            "{name} does not answer. If clients use sloppy quorums, it may keep the only copies of some writes, which would be lost"
+        ));
+    }
+    let only_copies = hints.only_copies_on(node);
+    (only_copies > 0).then(|| {
+        format!(
+            "{}, which would be lost. Run `quoral hints wait` first",
+            only_copies_words(&name, only_copies)
+        )
+    })
 }
 
 /// About how long the change in this map copies data, if that is known.
@@ -205,5 +225,45 @@ pub fn staged_change(map: &ClusterMap, staged: &StagedChange) -> proto::StagedCh
             detail: format!("{}, r = {}, w = {}", quorum.n, quorum.r, quorum.w),
             node_id: String::new(),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::HintLogView;
+    use crate::hinted::kept::KeptHints;
+    use crate::ring::samples;
+    use crate::ring::transition::plans::Departure;
+    use crate::ring::transition::staging::ClusterEdit;
+
+    #[test]
+    fn a_plan_warns_if_a_node_that_leaves_may_keep_only_copies() {
+        let leave = ClusterEdit::Stage(StagedChange::Leave(NodeId(4), Departure::Leaves));
+        let map = samples::map(4).edited(&leave, None).expect("possible").expect("it is new");
+        let warnings = |holder, only_copies, silent: &[NodeId]| {
+            let kept = KeptHints {
+                target: NodeId(1),
+                hints: 9,
+                only_copies,
+                bytes: 90,
+                since: None,
+                oldest: 1,
+                last: 9,
+                delivered: 0,
+                per_second: 0,
+                refused: 0,
+                refusal: String::new(),
+            };
+            let (holder_name, target_name, target_state) = Default::default();
+            let logs = vec![HintLogView { holder, holder_name, target_name, target_state, kept }];
+            let hints = HintsView { logs, silent: silent.to_vec() };
+            response(&map, &Observed { hints, ..Observed::default() }, &BTreeSet::new()).warnings.concat()
+        };
+        assert_eq!(warnings(NodeId(4), 0, &[NodeId(3)]) + &warnings(NodeId(3), 2, &[]), "");
+        let of_holder = warnings(NodeId(4), 2, &[]);
+        assert!(of_holder.contains("keeps 2 hints that may be the only copies"), "{of_holder}");
+        let of_silent = warnings(NodeId(3), 0, &[NodeId(4)]);
+        assert!(of_silent.contains("does not answer. If clients use sloppy quorums"), "{of_silent}");
     }
 }

@@ -224,7 +224,7 @@ const KEYS: [Key; 63] = {
         key(
             "hints",
             "window_ms",
-            "how long hints are kept for an unreachable node; 0 turns hints off",
+            "how long hints are kept for an unreachable node, apart from those of sloppy writes; 0 turns hints off",
             |c| c.hints.window_ms.to_string(),
         ),
         key(

@@ -222,8 +222,8 @@ pub struct ClockConfig {
 /// The hints that are kept for nodes that are away.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HintsConfig {
-    /// How long hints are collected for a node that is away, and the greatest age of a hint, in milliseconds.
-    /// 0 means that no hints are kept.
+    /// How long hints are collected for a node that is away, and the greatest age of a hint that is not a fallback's,
+    /// in milliseconds. 0 means that no hints are kept.
     pub window_ms: u64,
     /// The most bytes of hints for one node.
     pub target_bytes: u64,

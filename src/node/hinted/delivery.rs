@@ -280,11 +280,16 @@ impl Runner {
             let _ = self.events.send(answered(Answer::Refused));
             return;
         };
+        let must_stay = self
+            .loaded
+            .get(&seq)
+            .is_some_and(|hint| hint.stands_in && self.hints.may_lose_copy(self.target, &hint.storage_key));
         let events = self.events.clone();
         let metrics = self.hints.metrics.clone();
         let sent = self.links.ask_then(self.target, request, None, move |heard| {
             metrics.hints_sent_bytes.inc_by(u64::try_from(heard.bytes).unwrap_or(0));
             let answer = match heard.answer {
+                Ok(StoreAnswer::Stored { .. }) if must_stay => Answer::StoredForNow,
                 Ok(StoreAnswer::Stored { .. }) => {
                     metrics.hints_delivered.inc();
                     Answer::Stored

@@ -4,7 +4,7 @@
 //! Invariants:
 //! 1. If this node is one of those home replicas, it stores the record itself. The hint is deleted only after
 //!    that is durable.
-//! 2. If a hint can't be handed on now, it stays until it is too old.
+//! 2. If a hint can't be handed on now, it stays, and is tried again later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,8 +119,7 @@ impl Hints {
                     self.committer.submit(Job::Apply(incoming, done));
                 }
                 // Nothing is stored here. If this node is no home replica of the key, the hint can be handed
-                // on, even if only the other nodes can decode the record. If it is one, the hint stays until
-                // it is too old.
+                // on, even if only the other nodes can decode the record. If it is one, the hint stays.
                 _ => {
                     let _ = send.send(!own);
                 }
@@ -154,8 +153,12 @@ impl Hints {
             let written = Box::new(move |written: Result<(), Cause>| {
                 let mut book = hints.book();
                 match written {
-                    Ok(()) => book.strike(target, hint.seq, hint.bytes),
-                    Err(_) => counted.iter().for_each(|(heir, seq, bytes)| book.strike(*heir, *seq, *bytes)),
+                    Ok(()) => book.strike(target, hint.seq, hint.bytes, hint.stands_in),
+                    Err(_) => {
+                        for (heir, seq, bytes) in counted {
+                            book.strike(heir, seq, bytes, hint.stands_in);
+                        }
+                    }
                 }
                 hints.show(&book);
                 let _ = send.send(written.is_ok());
@@ -223,7 +226,7 @@ mod tests {
         assert_eq!(kept.len(), 3);
         for (deleted, hint) in (1..).zip(&kept) {
             // The hint stays in the storage here, so a page that reads too far back finds it.
-            hints.book().strike(GONE, hint.seq, hint.bytes);
+            hints.book().strike(GONE, hint.seq, hint.bytes, false);
             assert_eq!(page().await, kept[deleted..]);
         }
     }

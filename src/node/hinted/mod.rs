@@ -28,15 +28,17 @@ use super::store::job::Job;
 use crate::canary::{self, Canary};
 use crate::hinted::delivery::Pace;
 use crate::hinted::kept::KeptHints;
-use crate::hinted::queue::{self, Book, Hint, HintPage, Limits, NoHint};
+use crate::hinted::queue::{self, AGELESS, Book, Hint, HintPage, Limits, NoHint};
 use crate::node::config::HintsConfig;
 use crate::replica::requests::RememberedRequest;
 use crate::replica::stored::LoadError;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
+use crate::rpc::messages::status::OwnHints;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::{Metrics, NotKept};
 use crate::telemetry::workers::Work;
+use crate::tombstone::fallbacks::{Members, Reporter};
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
 use crate::types::limits::{
@@ -50,6 +52,7 @@ use crate::version::record::Record;
 pub struct Hints {
     pub(crate) me: NodeId,
     book: Mutex<Book>,
+    reporter: Mutex<Reporter>,
     /// Since when each target that is reachable has been so.
     reachable: Mutex<BTreeMap<NodeId, Mono>>,
     pub(crate) committer: Committer,
@@ -80,7 +83,8 @@ impl Hints {
         let window = HINT_WINDOW_BYTES;
         let pace = Pace { rate, window, delay: HINT_DELAY, pause: HINT_PAUSE };
         let book = Mutex::new(Book::load(storage, limits)?);
-        let hints = Hints { me, book, reachable: Mutex::default(), committer, clock, metrics, pace, map };
+        let (reporter, reachable) = Default::default();
+        let hints = Hints { me, book, reporter, reachable, committer, clock, metrics, pace, map };
         hints.show(&hints.book());
         Ok(hints)
     }
@@ -94,6 +98,8 @@ impl Hints {
             book.accounts().values().fold((0, 0), |(h, b), account| (h + account.hints, b + account.bytes));
         self.metrics.hints_waiting.set(hints);
         self.metrics.hint_bytes.set(bytes);
+        let only_copies = book.accounts().keys().map(|target| book.only_copies_for(*target));
+        self.metrics.hints_only_copies.set(only_copies.sum());
     }
 
     /// Notes whether a target can take hints now, and reports how far the delivery to all targets is behind.
@@ -133,6 +139,15 @@ impl Hints {
         map.keyspace_by_id(keyspace).is_some_and(|known| !homes(&map, known, partition).contains(&target))
     }
 
+    /// Whether the owners of a record are changing, and `target` is not in both lists. It may then delete its copy, without anybody
+    /// having compared with it since the hint came.
+    pub(super) fn may_lose_copy(&self, target: NodeId, storage_key: &[u8]) -> bool {
+        let map = self.map.borrow();
+        let replicas = schema::split_range(storage_key)
+            .and_then(|(partition, keyspace)| map.replicas(map.keyspace_by_id(keyspace)?, partition));
+        replicas.is_some_and(|replicas| replicas.lists().any(|list| !list.nodes.contains(&target)))
+    }
+
     /// Keeps a record for a replica that did not take it, unless a limit forbids it.
     pub fn keep(self: &Arc<Hints>, target: NodeId, storage_key: &[u8], record: &Bytes) {
         self.keep_as(target, storage_key, record, None, |_| {});
@@ -166,12 +181,17 @@ impl Hints {
         }
         let WallRange { believed: now, latest, .. } = self.clock.wall_range();
         let decoded = codec::decode_record(record);
-        let written = decoded.as_ref().map_or(now, |record| record.stamp().wall().min(latest));
+        let is_only_copy = stands_in.is_some();
+        let is_ageless = is_only_copy && self.map.borrow().level.brings().ageless_hints;
+        let written = match is_ageless && !canary::is_on(Canary::OnlyCopiesAge) {
+            true => AGELESS,
+            false => decoded.as_ref().map_or(now, |record| record.stamp().wall().min(latest)),
+        };
         let has_value = decoded.is_ok_and(|record| record.has_value());
         let room = self.committer.storage().check_room(record.len() as u64);
         let counted = match has_value && room == Err(StorageError::Full) {
             true => Err(NoHint::DiskFull),
-            false => self.book().add_written(now, written, target, storage_key, record, stands_in.is_some()),
+            false => self.book().add_written(now, written, target, storage_key, record, is_only_copy),
         };
         let mut new = match counted {
             Ok(new) => new,
@@ -193,7 +213,7 @@ impl Hints {
                 }
                 Err(cause) => {
                     hints.metrics.hint_refused(NotKept::WriteFailed);
-                    hints.book().strike(target, seq, bytes);
+                    hints.book().strike(target, seq, bytes, is_only_copy);
                     tracing::debug!(%target, ?cause, "a hint could not be written");
                 }
             }
@@ -279,6 +299,7 @@ impl Hints {
             kept.push(KeptHints {
                 target,
                 hints: account.hints,
+                only_copies: book.only_copies_for(target),
                 bytes: account.bytes,
                 since: account.since,
                 oldest,
@@ -290,6 +311,18 @@ impl Hints {
             });
         }
         kept
+    }
+
+    /// The answer to a node that asks for the hints.
+    pub fn answer(&self) -> OwnHints {
+        let members = members_of(&self.map.borrow());
+        let message_life = self.committer.probations().lock().times().probation();
+        let mut reporter = self.reporter.lock();
+        // The time is read last, because the hints must have been deleted by then.
+        let held = self.book().only_copies();
+        let report = reporter.report(self.clock.mono(), message_life, &members, held);
+        drop(reporter);
+        OwnHints { kept: self.kept(), report: Some(report) }
     }
 
     /// Deletes the hints for `target` that belong to dropped keyspaces. Meanwhile the delivery to this target
@@ -326,17 +359,21 @@ impl Hints {
     /// Deletes a hint.
     pub(crate) fn forget(self: &Arc<Hints>, target: NodeId, hint: &Hint) {
         let hints = self.clone();
-        let (seq, bytes) = (hint.seq, hint.bytes);
+        let Hint { seq, bytes, stands_in, .. } = *hint;
         let done = Box::new(move |deleted: Result<(), _>| {
             // If the hint could not be deleted, it is loaded again later.
             if deleted.is_ok() {
                 let mut book = hints.book();
-                book.strike(target, seq, bytes);
+                book.strike(target, seq, bytes, stands_in);
                 hints.show(&book);
             }
         });
         self.committer.submit(Job::Write(queue::forget(target, hint), done));
     }
+}
+
+pub fn members_of(map: &ClusterMap) -> Members {
+    Members { map: map.version, nodes: map.layout.members.iter().map(|member| member.id).collect() }
 }
 
 /// Stands for a hint that can't be read, until it is deleted. It has only the size.

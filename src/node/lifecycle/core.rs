@@ -224,6 +224,8 @@ impl Core {
                 Box::pin(async move { coordinator.read_with_hold(&route, &key, deadline).await })
             }),
             sites,
+            hints: self.hints.clone(),
+            fallbacks: Default::default(),
             admission: self.admission.clone(),
             clock: self.clock(),
             times,

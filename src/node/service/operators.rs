@@ -122,6 +122,7 @@ impl NodeService {
             state: self.state_of(member.id).to_owned(),
             ownership: map.ownership(member.id),
             hints: 0,
+            only_copies: 0,
             disk_bytes: 0,
             durability: String::new(),
             map_version: 0,
@@ -287,6 +288,7 @@ impl ClusterHandler for NodeService {
                 }
                 view.incomplete_partitions =
                     working.get(&member.id).map_or(0, |of| of.unreadable(|_| true).len());
+                view.only_copies = hints.only_copies_on(member.id);
                 let kept = hints.logs.iter().map(|log| &log.kept);
                 for kept in kept.filter(|kept| kept.target == member.id) {
                     view.hints += kept.hints;
@@ -348,7 +350,7 @@ impl ClusterHandler for NodeService {
                 .collect();
             let mut kept = vec![(self.me(), Some(self.coordinator.hints.kept()))];
             for (holder, answer) in asked {
-                kept.push((holder, answer.await.ok()));
+                kept.push((holder, answer.await.ok().map(|answer| answer.kept)));
             }
             kept.sort_by_key(|(holder, _)| map.layout.members.iter().position(|member| member.id == *holder));
             let mut view = HintsView::default();
@@ -384,15 +386,18 @@ impl ClusterHandler for NodeService {
         })
     }
 
-    fn observed<'a>(&'a self, _: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
+    fn observed<'a>(&'a self, by: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
         Box::pin(async move {
             let members = self.gossip.members();
             let announced =
                 |(id, peer): (&NodeId, &Peer)| Some((*id, peer.last_state.as_ref()?.report.disk_bytes));
             let mut held: BTreeMap<NodeId, u64> = members.peers.iter().filter_map(announced).collect();
             held.insert(self.me(), self.coordinator.committer.storage().disk_bytes());
-            let (reports, standing) =
-                tokio::join!(self.standing.disks_of_cluster(map), self.standing.of_cluster(map));
+            let (reports, standing, hints) = tokio::join!(
+                self.standing.disks_of_cluster(map),
+                self.standing.of_cluster(map),
+                self.hints(by)
+            );
             let waiting = reports.iter().filter(|(_, report)| report.waits_for_room);
             let without_room = waiting.map(|(node, _)| *node).collect();
             let mut disks = KnownDisks { held, ..KnownDisks::default() };
@@ -401,7 +406,7 @@ impl ClusterHandler for NodeService {
                 disks.space.extend(report.space.map(|space| (node, space)));
                 disks.speed.extend(report.speed.map(|speed| (node, speed)));
             }
-            Observed { working: self.working(map, &standing), disks, without_room }
+            Observed { working: self.working(map, &standing), disks, without_room, hints }
         })
     }
 

@@ -268,7 +268,7 @@ impl Peers {
             Asked::HoldDead(request, reply) => replica.hold_dead(from, request, reply),
             Asked::JudgeDead(request, reply) => replica.judge_dead(from, request, reply),
             Asked::PurgeDead(request, reply) => replica.purge_dead(from, request, reply),
-            Asked::Hints(reply) => reply.send(replica.hints.kept()),
+            Asked::Hints(reply) => reply.send(replica.hints.answer()),
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
             Asked::History(request, reply) => reply.send(self.standing.history.since(request.from)),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use crate::hinted::queue::AGELESS;
 use crate::node::admission::Admission;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::cluster::ownership::{Role, check_layout, check_tree};
@@ -233,6 +234,14 @@ impl Replica {
         if is_exchange && let Some((partition, keyspace)) = schema::split_range(&key.storage_key) {
             self.trees.stay(from.node, TreeId { partition, keyspace });
         }
+        let hinted_at = match store.reason {
+            // A former member may still have its link, but no purge waits for its hints any more.
+            StoreReason::Hint(AGELESS) if self.map.borrow().member(from.node).is_none() => {
+                Some(record.stamp().wall())
+            }
+            StoreReason::Hint(at) => Some(at),
+            _ => None,
+        };
         let incoming = Incoming {
             storage_key: key.storage_key.into(),
             record: Arc::new(record),
@@ -243,10 +252,7 @@ impl Replica {
                 StoreReason::Read => Origin::Read,
                 _ => Origin::Copy,
             },
-            old_hint: match store.reason {
-                StoreReason::Hint(at) => Some(at).filter(|at| self.hints.is_too_old(*at)),
-                _ => None,
-            },
+            old_hint: hinted_at.filter(|at| self.hints.is_too_old(*at)),
             entry: match store.reason {
                 StoreReason::Write if is_behind => store.remember.map(RememberedRequest::as_hearsay),
                 _ => store.remember,

@@ -18,7 +18,7 @@ use crate::replica::mint::put_number;
 use crate::replica::partition_copies::Condition;
 use crate::replica::promises::Promises;
 use crate::replica::stored::{self, LoadError};
-use crate::storage::{Batch, StorageError, schema};
+use crate::storage::{Batch, StorageError, Write, schema};
 use crate::types::error::Cause;
 use crate::types::policy::Durability;
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
@@ -72,10 +72,15 @@ impl Writer {
     }
 
     /// Writes a batch, and forces a sync if it has a metadata key, even with `durability = "interval"`. Other nodes
-    /// rely on such keys, for example on this node's vote on the next cluster map, so a crash must not lose them.
+    /// rely on such keys, for example on this node's vote on the next cluster map, so a crash must not lose them. They also rely on it that
+    /// the deleted hint of a fallback does not come back (`src/tombstone/fallbacks.rs`).
     pub(super) fn write_own_state(&self, batch: &Batch) -> Result<(), Cause> {
         for write in &batch.writes {
-            if write.key().first() == Some(&schema::META_TAG) {
+            let is_relied_on = match write.key().first() {
+                Some(&schema::STAND_IN_TAG) => matches!(write, Write::Delete(_)),
+                tag => tag == Some(&schema::META_TAG),
+            };
+            if is_relied_on {
                 self.force_sync(write.key());
             }
         }

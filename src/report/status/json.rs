@@ -91,6 +91,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
             "hints_per_second": node.hints_per_second,
             "hints_refused": node.hints_refused,
             "hints_refusal": node.hints_refusal,
+            "only_copies": node.only_copies,
             "disk_bytes": node.disk_bytes,
             "disk_full": node.disk_full,
             "failed_reads": node.failed_reads.as_ref().map(failures::to_json),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::verdict::way_out;
-use super::words::{self, full_disk, refused_line};
+use super::words::{self, full_disk, only_copies_words, refused_line};
 use super::{failures, trends};
 use crate::proto;
 use crate::report::{histories, indexes, sites};
@@ -42,6 +42,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("backlogs", trends::backlog_lines(status)),
         ("tombstones", nodes().filter_map(|node| tombstone_line(status, node)).collect()),
         ("hints", nodes().map(progress).collect()),
+        ("only_copies", nodes().filter_map(only_copies_line).collect()),
         ("security", status.security_notes.iter().map(|note| printable(note) + "\n").collect()),
         ("change", change_lines(status)),
         ("maps", map_lines(status)),
@@ -259,6 +260,10 @@ fn lost_lines(name: &str, damage: &proto::Damage) -> String {
         );
     }
     text
+}
+
+fn only_copies_line(node: &proto::NodeStatus) -> Option<String> {
+    (node.only_copies > 0).then(|| only_copies_words(&node.name, node.only_copies) + "\n")
 }
 
 /// The lines about the hints for a node: how many are delivered, and for how many writes no hint was stored.

@@ -24,6 +24,16 @@ pub fn refused_line(target: &str, refused: u64, refusal: &str) -> String {
     )
 }
 
+/// Says that a node keeps hints as a fallback.
+pub fn only_copies_words(holder: &str, hints: u64) -> String {
+    let hints = count(
+        hints,
+        "hint that may be the only copy of a sloppy write",
+        "hints that may be the only copies of sloppy writes",
+    );
+    format!("{holder} keeps {hints}")
+}
+
 /// The first three of these names, and the number of the others.
 pub fn some_of(mut names: Vec<String>) -> String {
     let others = names.len().saturating_sub(3);

@@ -61,7 +61,8 @@
 //! 10. **An answer to a peer request that was sent in an earlier epoch is not stored.** It may bring a value that was
 //!     deleted and purged since.
 //! 11. **A hint belongs to the owners of its key, not to one node.** If the node that missed the write is no owner
-//!     any more, the hint goes to those who are. Without this rule, a sloppy write would be lost with its hint.
+//!     any more, the hint goes to those who are. In the joint phase, a fallback keeps its hint unless the target is in both
+//!     lists. Without this rule, a sloppy write would be lost with its hint.
 //! 12. **A node that drops its copy first hands on its young versions as hints, and never old ones.** Without the
 //!     first part, a node that slept through the change could delete the only copy of a write with `w = 1`. With old
 //!     versions, it would bring back values whose tombstones were purged.

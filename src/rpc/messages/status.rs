@@ -20,7 +20,8 @@ use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::trends::Trends;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::DueTombstones;
-use crate::types::ids::{KeyspaceId, LogId, NodeId, PartitionId};
+use crate::tombstone::fallbacks::Report;
+use crate::types::ids::{KeyspaceId, LogId, MapVersion, NodeId, PartitionId};
 use crate::types::sizes::{Holding, Holdings};
 use crate::types::time::{WallMs, millis};
 use crate::wire::reports;
@@ -57,8 +58,23 @@ impl PeerRequest for Ping {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskHints;
 
+/// The answer to [`AskHints`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnHints {
+    pub kept: Vec<KeptHints>,
+    /// `None` from a release below level 15.
+    pub report: Option<Report>,
+}
+
+impl OwnHints {
+    /// How many hints the node keeps as a fallback.
+    pub fn only_copies(&self) -> u64 {
+        self.kept.iter().map(|kept| kept.only_copies).sum()
+    }
+}
+
 impl PeerRequest for AskHints {
-    type Answer = Vec<KeptHints>;
+    type Answer = OwnHints;
     type Context = ();
 
     fn context(&self) {}
@@ -67,10 +83,11 @@ impl PeerRequest for AskHints {
         general(operation::Kind::Hints(true))
     }
 
-    fn write_answer((): (), answer: Vec<KeptHints>) -> answer::Kind {
+    fn write_answer((): (), answer: OwnHints) -> answer::Kind {
         let target = |kept: KeptHints| proto::KeptFor {
             target: kept.target.to_string(),
             hints: kept.hints,
+            only_copies: kept.only_copies,
             bytes: kept.bytes,
             since_ms: kept.since.map_or(0, |since| since.0),
             oldest: kept.oldest,
@@ -80,15 +97,22 @@ impl PeerRequest for AskHints {
             refused: kept.refused,
             refusal: kept.refusal,
         };
-        answer::Kind::Hints(proto::KeptHints { targets: answer.into_iter().map(target).collect() })
+        let report = answer.report.map(|Report { map, newest, gone_below }| proto::FallbackReport {
+            map_version: map.0,
+            newest,
+            gone_below,
+        });
+        let targets = answer.kept.into_iter().map(target).collect();
+        answer::Kind::Hints(proto::KeptHints { targets, report })
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<Vec<KeptHints>> {
+    fn read_answer((): (), answer: answer::Kind) -> Option<OwnHints> {
         let answer::Kind::Hints(kept) = answer else { return None };
         let target = |kept: proto::KeptFor| {
             Some(KeptHints {
                 target: kept.target.parse().ok()?,
                 hints: kept.hints,
+                only_copies: kept.only_copies,
                 bytes: kept.bytes,
                 since: (kept.since_ms > 0).then_some(WallMs(kept.since_ms)),
                 oldest: kept.oldest,
@@ -99,7 +123,12 @@ impl PeerRequest for AskHints {
                 refusal: kept.refusal,
             })
         };
-        kept.targets.into_iter().map(target).collect()
+        let report = kept.report.map(|proto::FallbackReport { map_version, newest, gone_below }| Report {
+            map: MapVersion(map_version),
+            newest,
+            gone_below,
+        });
+        Some(OwnHints { kept: kept.targets.into_iter().map(target).collect::<Option<_>>()?, report })
     }
 }
 

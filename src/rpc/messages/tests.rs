@@ -16,7 +16,7 @@ use super::hello::{Hello, HelloRefusal, Release, Welcome};
 use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, Sent, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
 use super::records::{FetchPage, PageAnswer};
-use super::status::{AskHints, AskStanding, AskWorkers, RunRepair, Standing};
+use super::status::{AskHints, AskStanding, AskWorkers, OwnHints, RunRepair, Standing};
 use super::tombstones::{DeadRecords, HoldDead, JudgeDead, PurgeDead};
 use super::transfer::{TransferRecords, Transferred};
 use super::trees::{
@@ -41,6 +41,7 @@ use crate::storage::schema;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
 use crate::tombstone::due::{DeadRecord, DueTombstones};
+use crate::tombstone::fallbacks::Report;
 use crate::tombstone::reap::Verdict;
 use crate::types::disk::DiskSpace;
 use crate::types::error::{Applied, Cause, Failure};
@@ -281,6 +282,7 @@ fn requests_for_operators_arrive() {
     let kept = KeptHints {
         target: NodeId(2),
         hints: 1,
+        only_copies: 9,
         bytes: 2,
         since: Some(WallMs(3)),
         oldest: 4,
@@ -294,7 +296,10 @@ fn requests_for_operators_arrive() {
         Asked::Hints(reply) => Some((AskHints, reply)),
         _ => None,
     };
-    assert_eq!(travels(AskHints, vec![kept.clone()], without_request), [kept]);
+    for report in [None, Some(Report { map: MapVersion(10), newest: 11, gone_below: 12 })] {
+        let answer = OwnHints { kept: vec![kept.clone()], report };
+        assert_eq!(travels(AskHints, answer.clone(), without_request), answer);
+    }
     let selection = Selection { keyspace: Some(KEYSPACE), partition: Some(PartitionId(1)) };
     let problem = |peer| RepairProblem { peer, problem: "away".into() };
     let repair = NodeRepair {

@@ -13,7 +13,7 @@ pub const REAPS_AT_ONCE: usize = 4;
 pub const REAP_MARGIN: Duration = Duration::from_secs(2);
 /// How many probations begin while one lasts.
 pub const PROBATION_OVERLAP: u32 = 16;
-/// The most probations of a keyspace. They pile up only while they wait for a site.
+/// The most probations of a keyspace. They pile up only while they wait for a site or a fallback.
 pub const PROBATIONS_KEPT: usize = 4 * PROBATION_OVERLAP as usize;
 /// The most late records of one tree that are noted one by one. They take about 16 KiB, which is less than its Merkle tree.
 pub const LATE_RECORDS: usize = 512;

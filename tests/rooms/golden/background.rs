@@ -32,6 +32,7 @@ fn hint_event(words: &[&str]) -> delivery::Event {
         ["page", hints @ .., "more"] => delivery::Event::Page(hints.iter().map(loaded).collect(), true),
         ["page", hints @ ..] => delivery::Event::Page(hints.iter().map(loaded).collect(), false),
         ["stored", seq] => delivery::Event::Answered(number(seq), delivery::Answer::Stored),
+        ["stored-for-now", seq] => delivery::Event::Answered(number(seq), delivery::Answer::StoredForNow),
         ["too-old", seq] => delivery::Event::Answered(number(seq), delivery::Answer::TooOld),
         ["refused", seq] => delivery::Event::Answered(number(seq), delivery::Answer::Refused),
         ["lost", seq] => delivery::Event::Answered(number(seq), delivery::Answer::Lost),

@@ -149,7 +149,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 41] = [
+const MACHINES: [(&str, Begin); 42] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -167,6 +167,7 @@ const MACHINES: [(&str, Begin); 41] = [
     ("range", range::range),
     ("scrub", background::scrub),
     ("probation", purge::probation),
+    ("reports", purge::reports),
     ("reap", purge::reap),
     ("partition-copy", owners::partition_copy),
     ("partition", owners::partition),

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quoral::tombstone::fallbacks::{Members, Report, Reports};
 use quoral::tombstone::probation::{Mirrored, Now, Probations};
 use quoral::tombstone::reap::{Effect, Event, Outcome, Plan, Reap, Verdict};
-use quoral::types::ids::{LinkId, PartitionId};
+use quoral::types::ids::{LinkId, MapVersion, PartitionId};
 use quoral::types::limits::LATE_RECORDS;
 use quoral::types::time::{Mono, WallMs};
 
@@ -35,8 +36,9 @@ impl Scripted for Replica {
         let probations = &mut self.probations;
         match *words {
             ["advance", ..] => {
-                let now =
-                    Now { mono: Mono(time("now").0 * 1_000), wall: time("now"), cutoff: time("cutoff") };
+                let mono = Mono(time("now").0 * 1_000);
+                let hints_gone = number(words, "hints-gone").map_or(mono, |ms| Mono(ms * 1_000));
+                let now = Now { mono, wall: time("now"), cutoff: time("cutoff"), hints_gone };
                 let links = Vec::from_iter(number(words, "link").map(LinkId));
                 let mirrored = Mirrored { links, mark: number(words, "mark").map(WallMs), skew: self.skew };
                 probations.advance(now, self.length, &mirrored);
@@ -53,6 +55,39 @@ impl Scripted for Replica {
             _ => panic!("no event of a probation: {words:?}"),
         }
         Vec::new()
+    }
+}
+
+fn members(words: &[&str]) -> Members {
+    let map = MapVersion(number(words, "map").expect("a map"));
+    Members { map, nodes: BTreeSet::from_iter(nodes(options(words)["members"])) }
+}
+
+pub fn reports(plan: &[&str]) -> Box<dyn Scripted> {
+    let mut reports = Reports::default();
+    reports.follow(&members(plan));
+    Box::new(reports)
+}
+
+impl Scripted for Reports {
+    fn feed(&mut self, _: Mono, words: &[&str]) -> Vec<String> {
+        let get = |name| number(words, name).expect("a number");
+        match *words {
+            ["follow", ..] => {
+                self.follow(&members(words));
+                Vec::new()
+            }
+            ["answer", from, ..] => {
+                let report = number(words, "map").map(|map| Report {
+                    map: MapVersion(map),
+                    newest: get("newest"),
+                    gone_below: get("gone-below"),
+                });
+                self.hear(node(from), Mono(get("asked")), report);
+                vec![format!("gone at={}", self.all_gone().0)]
+            }
+            _ => panic!("no event of the reports: {words:?}"),
+        }
     }
 }
 

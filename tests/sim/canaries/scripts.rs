@@ -10,8 +10,8 @@ use crate::history::ChangeKind;
 use crate::script::Request::{BlindPut, Delete, Get, Put};
 use crate::script::Role::{A, B, C, D};
 use crate::script::Step::{
-    Age, Answers, Change, Clock, Create, Cut, Done, Heal, Hold, InDoubt, Key, LoseDisk, Purged, Refused,
-    Send, Session, ShowPlan, SlowDisk, SlowLinks, Start, Stop, Wait,
+    Age, Answers, Change, Clock, Create, Cut, Done, Heal, Hold, InDoubt, Key, LoseDisk, Refused, Send,
+    Session, ShowPlan, SlowDisk, SlowLinks, Start, Stop, Wait,
 };
 use crate::script::{Step, TIMEOUT_MS, World};
 use crate::upkeep::{APART_MS, BRIEF, BRIEF_TTL_MS, Purge, Upkeep};
@@ -30,8 +30,8 @@ const GRACE_MS: u64 = 2_000;
 const MESSAGE_AGE_MS: u64 = 800;
 /// A tombstone is purged at most this long after it is due, because its time is rounded up, and the job looks only now and then.
 const SLACK_MS: u64 = 500;
-/// How long after a delete its tombstone is due: the grace, and a probation and a quarter.
-const DUE_MS: u64 = GRACE_MS + (MESSAGE_AGE_MS + REAP_MARGIN.as_secs() * 1_000) * 5 / 4;
+/// How long after a delete its tombstone is due: the grace, and a probation and five sixteenths.
+const DUE_MS: u64 = GRACE_MS + (MESSAGE_AGE_MS + REAP_MARGIN.as_secs() * 1_000) * 21 / 16;
 
 /// Tombstones are purged after seconds, and there are no hints.
 const PURGING: World = World {
@@ -119,21 +119,21 @@ pub fn script(canary: Canary) -> Script {
             Done(Put(A, 3)), Stop(&[C]), Done(Delete(A, 2)), Age(GRACE_MS + 2 * SLACK_MS),
         ]),
         // C has missed the delete, and answers the first get with the value. The second get brings it the tombstone.
-        // The first one reaches A and B only after the tombstone is purged.
+        // The first one reaches A and B only after the bug has purged the tombstone.
         Canary::PurgedAtOnce => ("G5", World { nodes: 4, ..PURGING }, &[
             Done(Put(A, 3)), Stop(&[C]), Done(Delete(A, 2)), Start(&[C]), Age(GRACE_MS - 100),
-            Hold(D, &[A, B]), Send(Get(D, 3)), Wait(40), Done(Get(A, 3)), Purged, Heal,
+            Hold(D, &[A, B]), Send(Get(D, 3)), Wait(40), Done(Get(A, 3)), Age(GRACE_MS + SLACK_MS), Heal,
         ]),
         // The put comes after the pass that chooses the tombstone for the purge. The bug then waits for a second
         // before the other replicas purge, and for another one before A does.
         Canary::PurgedBlindly => ("G5", PURGING, &[
             Done(Put(A, 3)), Done(Delete(A, 3)), Age(DUE_MS + SLACK_MS), Done(Put(A, 3)), Wait(2_500),
         ]),
-        // The fallback D keeps the put as a hint for C, and is away until the tombstone is purged.
-        Canary::HintNeverTooOld => ("G5", World {
+        // The fallback D keeps the put as a hint for C, and is away for longer than a purge takes.
+        Canary::FallbacksNotAwaited => ("G5", World {
             nodes: 4, sloppy: true, upkeep: Upkeep { window_ms: Some(600), ..PURGING.upkeep }, ..World::LWW
         }, &[
-            Stop(&[C]), Done(Put(A, 3)), Stop(&[D]), Start(&[C]), Done(Delete(A, 3)), Purged,
+            Stop(&[C]), Done(Put(A, 3)), Stop(&[D]), Start(&[C]), Done(Delete(A, 3)), Age(DUE_MS + 2 * SLACK_MS),
         ]),
         // Each replica has a version that the others lack, so it does not matter which one begins an exchange.
         Canary::ExchangeOneWay | Canary::RecordForgotten => ("G7", EXCHANGING, &[

@@ -155,11 +155,8 @@ fn check_key(ops: &[&Op], upkeep: &Upkeep, wrong: &mut Vec<Finding>) {
         let late = ops.iter().copied().filter(|op| !op.is_read() || op.client == READER);
         let key = guarantees::KeyOps::new(&late.collect::<Vec<_>>());
         wrong.extend(guarantees::g5_does_not_come_back(&key));
-        // A sloppy write may exist only as a hint. If hints expire, it may be lost before it is delivered.
-        if upkeep.window_ms.is_none() {
-            wrong.extend(guarantees::g1_durable(&key));
-            wrong.extend(guarantees::g5_is_not_swallowed(&key));
-        }
+        wrong.extend(guarantees::g1_durable(&key));
+        wrong.extend(guarantees::g5_is_not_swallowed(&key));
         return;
     }
     let key = guarantees::KeyOps::new(ops);

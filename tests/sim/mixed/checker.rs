@@ -24,8 +24,8 @@ pub const OVERDUE: &str = "expiry";
 /// The promises that hold only in some scenarios and keyspaces.
 #[derive(Debug, Clone, Copy)]
 pub struct Promises {
-    /// Whether a write lasts although its answer said `sloppy`.
-    pub keeps_sloppy_writes: bool,
+    /// A sloppy write is lost only if all `w` nodes that stored it lose their disks or leave the cluster. This many nodes do.
+    pub lost_nodes: usize,
     /// Whether rule 4 holds. A wrong clock may delay expiry, and DynamoDB shows an item until its job has deleted it.
     pub expires_in_time: bool,
 }
@@ -59,7 +59,7 @@ impl Key<'_> {
     }
 
     fn is_durable(&self, write: &Op) -> bool {
-        write.is_acked() && (!write.is_sloppy || self.promises.keeps_sloppy_writes)
+        write.is_acked() && (!write.is_sloppy || usize::from(write.level) > self.promises.lost_nodes)
     }
 
     fn judge_found(&self, value: Value, read: &Op) -> Option<Finding> {

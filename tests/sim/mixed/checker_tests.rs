@@ -11,7 +11,7 @@ use crate::history::{Op, Outcome, Space};
 use crate::index::promises::Query;
 use crate::upkeep::APART_MS;
 
-const ALL: Promises = Promises { keeps_sloppy_writes: true, expires_in_time: true };
+const ALL: Promises = Promises { lost_nodes: 0, expires_in_time: true };
 const NONE: [&str; 0] = [];
 
 fn breaches_in(conflicts: Conflicts, sloppy: bool, promises: Promises, ops: &[Op]) -> Vec<&'static str> {
@@ -95,8 +95,9 @@ fn only_a_context_replaces_a_sibling() {
 fn sloppy_writes_are_judged_after_the_faults_and_by_their_stamps() {
     let sloppy = |op| Op { is_sloppy: true, ..op };
     let last = |op| Op { client: READER, ..op };
-    let judged = |keeps_sloppy_writes, ops: &[Op]| {
-        breaches_in(Conflicts::Lww, true, Promises { keeps_sloppy_writes, ..ALL }, ops)
+    let judged = |has_a_copy_left, ops: &[Op]| {
+        let lost_nodes = usize::from(ops[0].level) - usize::from(has_a_copy_left);
+        breaches_in(Conflicts::Lww, true, Promises { lost_nodes, ..ALL }, ops)
     };
     let write = sloppy(put(3, 4, 7, 5));
     assert_eq!(judged(true, &[write.clone(), nothing(9, None)]), NONE);

@@ -20,14 +20,14 @@ use std::ops::Range;
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
-use self::rounds::{Fault, Move, Trouble};
+use self::rounds::{Fault, Trouble};
 use self::scenario::Scenario;
 use crate::processes::run_each;
 
 const TEST: &str = "mixed::seeds";
 
 /// The canaries that this workload must find.
-pub const CANARIES: [Canary; 2] = [Canary::OwnClockDecides, Canary::NewCopyTakesOldHints];
+pub const CANARIES: [Canary; 2] = [Canary::OwnClockDecides, Canary::OnlyCopiesAge];
 
 /// Whether a scenario has drawn the features and faults that a canary needs. The search skips the others to save time.
 fn may_show(canary: Canary, scenario: &Scenario) -> bool {
@@ -42,34 +42,24 @@ fn may_show(canary: Canary, scenario: &Scenario) -> bool {
                 let is_another_wrong = node_with(Fault::is_of_a_clock).is_some_and(|node| node != absent);
                 scenario.has_ttls && nodes == 3 && is_another_wrong
             }
-            Canary::NewCopyTakesOldHints => {
+            // A replica refuses an old hint only if it has purged something since.
+            Canary::OnlyCopiesAge => {
                 let is_sloppy = scenario.lanes.iter().any(|lane| lane.space.sloppy);
-                let late = round.change.filter(|change| !change.is_early && change.kind != Move::Join);
-                let leaver = late.map(|change| change.node % nodes);
-                let does_target_leave =
-                    node_with(Fault::is_outage).is_some_and(|node| node != absent && leaver == Some(node));
-                let is_in_the_way = |fault: &Fault| {
-                    matches!(fault.trouble, Trouble::LinkCut | Trouble::FullDisk | Trouble::LostDisk)
-                };
-                if round.faults.iter().any(is_in_the_way) {
-                    return false;
-                }
-                // A new owner that has purged an expired value refuses old hints anyway.
-                is_sloppy && scenario.has_deletes && !scenario.has_short_ttls && does_target_leave
+                is_sloppy
+                    && node_with(|fault| fault.is_absence() && fault.trouble == Trouble::Split).is_some()
             }
             _ => unreachable!("{canary:?} belongs to another workload"),
         }
     })
 }
 
-/// The first of these seeds with which one of [`CANARIES`] breaks the rule that it should, and the finding.
+/// The first of these seeds with which one of [`CANARIES`] loses a value, and the finding.
 pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
-    let rule = if canary == Canary::OwnClockDecides { checker::LOST } else { checker::RETURNED };
     seeds.map(scenario::draw).filter(|scenario| may_show(canary, scenario)).find_map(|mut scenario| {
         let seed = scenario.setup.seed;
         println!("seed {seed}: {scenario}");
         scenario.setup.canary = Some(canary);
-        let found = run::run(&scenario).1.err().filter(|text| text.starts_with(rule))?;
+        let found = run::run(&scenario).1.err().filter(|text| text.starts_with(checker::LOST))?;
         scenario.setup.canary = None;
         assert_eq!(run::run(&scenario).1, Ok(()), "seed {seed} fails without the canary too");
         Some((seed, found))

@@ -39,6 +39,8 @@ pub enum Trouble {
     WithoutPower,
     /// Clients still reach the node, but no other node does.
     CutOff,
+    /// The same for the node and the next one, which still reach each other.
+    Split,
     /// The link to one other node is cut.
     LinkCut,
     ClockAhead,
@@ -93,11 +95,13 @@ fn any_node(rng: &mut StdRng) -> usize {
 
 impl Round {
     pub fn draw(rng: &mut StdRng, nodes: usize, kinds: Kinds, loses_disk: bool) -> Round {
-        use Trouble::{ClockAhead, ClockBehind, CutOff, FullDisk, Killed, LinkCut, LostDisk, WithoutPower};
+        use Trouble::{
+            ClockAhead, ClockBehind, CutOff, FullDisk, Killed, LinkCut, LostDisk, Split, WithoutPower,
+        };
         let rest_ms = one_of(rng, [6_500, 8_000, 9_500]);
         let short = |rng: &mut StdRng| Some(rng.random_range(700..=1_800));
         let short_or_long = |rng: &mut StdRng| if rng.random_bool(0.5) { short(rng) } else { None };
-        let away = [Killed, Killed, WithoutPower, CutOff, CutOff, LinkCut];
+        let away = [Killed, Killed, WithoutPower, CutOff, CutOff, Split, Split, LinkCut];
         let mut troubles = Vec::new();
         if kinds.wrong_clocks && rng.random_bool(OFTEN) {
             troubles.push((one_of(rng, [ClockAhead, ClockAhead, ClockBehind]), None));
@@ -178,7 +182,8 @@ fn troubled_node(rng: &mut StdRng, faults: &[Fault], is_wanted: fn(&Fault) -> bo
 
 impl Fault {
     fn is_of_reach(&self) -> bool {
-        matches!(self.trouble, Trouble::Killed | Trouble::WithoutPower | Trouble::CutOff | Trouble::LinkCut)
+        use Trouble::{CutOff, Killed, LinkCut, Split, WithoutPower};
+        matches!(self.trouble, Killed | WithoutPower | CutOff | Split | LinkCut)
     }
 
     pub fn is_outage(&self) -> bool {
@@ -196,6 +201,7 @@ impl Fault {
     /// The steps that begin and end it. `offsets` are those of the hosts' clocks while they are right.
     pub fn deeds(&self, members: &[usize], offsets: &[u64]) -> (Deed, Deed) {
         let host = members[self.node % members.len()];
+        let next = members[(self.node + 1) % members.len()];
         let fail = |fault| Deed::Fail(host, fault);
         let cut = |pairs: Vec<(usize, usize)>| {
             (Deed::Begin(NetFault::Cut(pairs.clone())), Deed::End(NetFault::Cut(pairs)))
@@ -208,7 +214,11 @@ impl Fault {
             Trouble::CutOff => {
                 cut((0..offsets.len()).filter(|other| *other != host).map(|other| (host, other)).collect())
             }
-            Trouble::LinkCut => cut(vec![(host, members[(self.node + 1) % members.len()])]),
+            Trouble::Split => {
+                let others = (0..offsets.len()).filter(|other| ![host, next].contains(other));
+                cut(others.flat_map(|other| [(host, other), (next, other)]).collect())
+            }
+            Trouble::LinkCut => cut(vec![(host, next)]),
             Trouble::ClockAhead => clock(WRONG_BY_MS),
             Trouble::ClockBehind => clock(WRONG_BY_MS.wrapping_neg()),
             Trouble::FullDisk => {

@@ -338,7 +338,7 @@ impl Run<'_> {
 
     fn judge_lane(&mut self, lane: &Lane, ops: &[Op]) -> Vec<Finding> {
         let promises = Promises {
-            keeps_sloppy_writes: self.scenario.keeps_sloppy_writes(&lane.space),
+            lost_nodes: self.scenario.lost_nodes(),
             expires_in_time: !self.scenario.has_wrong_clock() && lane.port != Port::Dynamodb,
         };
         let mut wrong = Vec::new();

@@ -8,7 +8,7 @@ use quoral::types::policy::Conflicts;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::rounds::{Fault, Kinds, Round, Trouble};
+use super::rounds::{Fault, Kinds, Move, Round, Trouble};
 use crate::cas::scenario::purging;
 use crate::client::Port;
 use crate::cluster::{Setup, Weather, mix};
@@ -57,12 +57,11 @@ impl Scenario {
         self.rounds.iter().any(|round| round.change.is_some())
     }
 
-    /// Whether each acknowledged sloppy write is on a home replica that keeps its data and its place. Any other one may be lost.
-    pub fn keeps_sloppy_writes(&self, space: &Space) -> bool {
-        let fallbacks = self.setup.zones.len() - usize::from(space.n);
-        fallbacks < usize::from(space.n)
-            && !self.has(|fault| fault.trouble == Trouble::LostDisk)
-            && !self.has_changes()
+    /// How many nodes lose their disks or leave the cluster.
+    pub fn lost_nodes(&self) -> usize {
+        let changes = self.rounds.iter().filter_map(|round| round.change);
+        let leavers = changes.filter(|change| change.kind != Move::Join).count();
+        leavers + usize::from(self.has(|fault| fault.trouble == Trouble::LostDisk))
     }
 }
 
@@ -205,5 +204,5 @@ fn seeds_draw_each_feature_with_each_fault_and_stay_within_the_promises() {
         let faults = scenario.rounds.iter().flat_map(|round| &round.faults);
         assert!(faults.filter(|fault| fault.trouble == Trouble::LostDisk).count() <= 1);
     }
-    assert_eq!((with_trouble.len(), with_change.len()), (10 * 8, 10 * 3));
+    assert_eq!((with_trouble.len(), with_change.len()), (10 * 9, 10 * 3));
 }

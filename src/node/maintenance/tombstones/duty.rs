@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::fallbacks::has_fallbacks;
 use super::parts::ReaperParts;
 use crate::canary::{self, Canary};
 use crate::ring::layout::ClusterMap;
@@ -47,16 +48,20 @@ impl ReaperParts {
         if canary::is_on(Canary::PurgedUnasked) {
             return Duty { leads: true, until: Some(WallMs(u64::MAX)), ..Duty::default() };
         }
-        let waits_for = BTreeSet::from_iter(
+        let mut waits_for = BTreeSet::from_iter(
             voters.nodes.into_iter().filter(|node| stalled.contains(node) || !self.can_vote(*node)),
         );
-        let is_ledger = map.keyspace_by_id(tree.keyspace).is_some_and(|keyspace| keyspace.is_ledger());
+        let keyspace = map.keyspace_by_id(tree.keyspace);
+        let is_ledger = keyspace.is_some_and(|keyspace| keyspace.is_ledger());
         let outlasts = if is_ledger { Outlasts::Repeats } else { Outlasts::Messages };
         let until = if waits_for.is_empty() {
             self.committer.probations().lock().cutoff(tree.keyspace, outlasts)
         } else {
             None
         };
+        if keyspace.is_some_and(has_fallbacks) {
+            waits_for.extend(&self.fallbacks.lock().awaited);
+        }
         Duty { leads, until, waits_for, is_ledger }
     }
 

@@ -6,6 +6,8 @@
 //! 2. `batch.rs` reads the records of the other entries, and deletes the entries that no record needs.
 //! 3. `leader.rs` asks the voters about the dead records, and has them purged. `fence.rs` has what `cas` keyspaces need before that.
 //!
+//! Beside this, `fallbacks.rs` asks all members for their hints, and `parts.rs` keeps the probations going.
+//!
 //! A node that does not lead a tree looks at its entries only in a later pass, when the leader should have been there. Only the entries
 //! of renewals and of overwritten records are left then.
 //!
@@ -15,6 +17,7 @@
 mod batch;
 mod commits;
 mod duty;
+mod fallbacks;
 mod fence;
 mod leader;
 pub mod parts;
@@ -72,7 +75,8 @@ impl Reaper {
 
     /// Runs for as long as the node does.
     pub async fn run(self) {
-        tokio::join!(self.parts.clone().keep_probations(), self.follow_index());
+        let parts = self.parts.clone();
+        tokio::join!(parts.clone().ask_fallbacks(), parts.keep_probations(), self.follow_index());
     }
 
     async fn follow_index(mut self) {

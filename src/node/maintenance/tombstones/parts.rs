@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
+use super::fallbacks::{Fallbacks, has_fallbacks};
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Admission;
 use crate::node::cluster::site_marks::KnownMarks;
 use crate::node::consensus::Consensus;
+use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::ring::route::Route;
@@ -33,6 +37,8 @@ pub struct ReaperParts {
     pub read_with_hold: ReadWithHold,
     /// The marks of the other sites. A tombstone is purged only when all of them have it.
     pub sites: Arc<KnownMarks>,
+    pub hints: Arc<Hints>,
+    pub fallbacks: Mutex<Fallbacks>,
     pub admission: Arc<Admission>,
     pub clock: Arc<dyn Clock>,
     pub times: PurgeTimes,
@@ -49,15 +55,20 @@ impl ReaperParts {
         let mut maps = self.consensus.maps.watch();
         loop {
             let map = maps.borrow_and_update().clone();
-            let ids = map.keyspaces.iter().map(|keyspace| keyspace.id);
-            let keyspaces = BTreeMap::from_iter(ids.map(|id| (id, self.sites.mirrored(id))));
-            let wall = self.clock.wall_range();
-            let cutoff = self.times.cutoff(wall.earliest);
+            let mirrored =
+                Vec::from_iter(map.keyspaces.iter().map(|keyspace| self.sites.mirrored(keyspace.id)));
+            let cutoff = self.times.cutoff(self.clock.wall_range().earliest);
+            let all_gone = self.fallbacks.lock().all_gone;
             {
                 // A probation must not count from before the moment when it hears of writes.
                 let mut probations = self.committer.probations().lock();
-                probations
-                    .advance(Now { mono: self.clock.mono(), wall: self.clock.wall(), cutoff }, &keyspaces);
+                let (mono, wall) = (self.clock.mono(), self.clock.wall());
+                let mut keyspaces = BTreeMap::new();
+                for (keyspace, mirrored) in map.keyspaces.iter().zip(mirrored) {
+                    let hints_gone = if has_fallbacks(keyspace) { all_gone } else { mono };
+                    keyspaces.insert(keyspace.id, (Now { mono, wall, cutoff, hints_gone }, mirrored));
+                }
+                probations.advance(&keyspaces);
             }
             tokio::select! {
                 biased;

@@ -72,3 +72,18 @@ async fn a_cluster_map_and_a_vote_on_it_are_synced_with_any_durability() {
     committer.write(vote).await.expect("stored");
     assert_eq!(storage.unsynced(), 0);
 }
+
+/// Other nodes purge tombstones when they hear that the hint is gone.
+#[tokio::test]
+async fn the_deletion_of_a_fallbacks_hint_is_synced_with_any_durability() {
+    let storage = Arc::new(MemoryStorage::default());
+    let mut parts = samples::parts(storage.clone(), watch::channel(Arc::new(map(3))).1);
+    parts.durability = crate::types::policy::Durability::Interval;
+    let committer = Committer::start(parts, CommitMode::Thread, &Tasks::default()).expect("a thread");
+    for (stands_in, unsynced) in [(false, 1), (true, 0)] {
+        let hint = crate::hinted::queue::Hint { stands_in, ..crate::node::hinted::bytes_only(1, 1) };
+        let deletion = crate::hinted::queue::forget(crate::types::ids::NodeId(2), &hint);
+        committer.write(deletion).await.expect("stored");
+        assert_eq!(storage.unsynced(), unsynced);
+    }
+}

@@ -44,8 +44,9 @@ fn store(writer: &Writer, stamp: WallMs, payload: Payload, expires_at: Option<Wa
 /// Ends the probations that have begun, and begins another one.
 fn pass_to(writer: &Writer, hour: u64) {
     let wall = SystemClock::default().wall();
-    let keyspaces = BTreeMap::from([(TREE.keyspace, Mirrored::default())]);
-    writer.probations.lock().advance(Now { mono: Mono(hour * HOUR_US), wall, cutoff: wall }, &keyspaces);
+    let mono = Mono(hour * HOUR_US);
+    let now = Now { mono, wall, cutoff: wall, hints_gone: mono };
+    writer.probations.lock().advance(&BTreeMap::from([(TREE.keyspace, (now, Mirrored::default()))]));
 }
 
 #[test]

@@ -125,7 +125,8 @@ impl Site {
             mirrored.links.extend(self.links.values().map(|(link, _)| *link));
         }
         let wall = if bug == Some(Bug::CountsFromStamp) { since } else { self.wall };
-        let now = Now { mono: Mono(self.wall.0 * 1_000), wall, cutoff: WallMs(self.wall.0 - 1) };
+        let mono = Mono(self.wall.0 * 1_000);
+        let now = Now { mono, wall, cutoff: WallMs(self.wall.0 - 1), hints_gone: mono };
         self.probations.advance(now, MESSAGE_AGE, &mirrored);
         if self.probations.clears(PartitionId(0), &[], since) {
             self.record = None;

@@ -84,6 +84,10 @@ function ofNodes(data) {
       title: `${are(behind)} catching up`, advice: "Nothing to do. The missed writes are on their way.",
       why: [...notes.catching_up ?? [], ...notes.hints ?? []],
     },
+    notes.only_copies && {
+      topic: "only_copies", level: "note", section: "Hints are the only copies",
+      title: "Hints may be the only copies of sloppy writes", advice: "Keep the disks of their nodes until `quoral hints wait` returns.",
+    },
     notes.hints?.some((line) => line.includes("not kept")) && {
       topic: "hints", level: "note", section: "Writes have no hint",
       title: "Some writes had no hint", advice: "Anti-entropy repair delivers them. `quoral repair` does it at once.",
@@ -134,7 +138,7 @@ function ofDisks(data) {
     },
     notes.tombstones && {
       topic: "tombstones", level: "note", section: "Tombstones are not purged",
-      title: "Tombstones wait to be purged", advice: "This needs all their replicas to be up.",
+      title: "Tombstones wait to be purged", advice: "This needs the nodes that they wait for to be up.",
     },
   ];
 }
