@@ -20,8 +20,8 @@ use std::ops::Range;
 use quoral::canary::Canary;
 use quoral::effort::effort;
 
-use self::rounds::{Fault, Trouble};
-use self::scenario::Scenario;
+use self::rounds::Fault;
+use self::scenario::{Scenario, has_enough_fallbacks};
 use crate::processes::run_each;
 
 const TEST: &str = "mixed::seeds";
@@ -42,11 +42,10 @@ fn may_show(canary: Canary, scenario: &Scenario) -> bool {
                 let is_another_wrong = node_with(Fault::is_of_a_clock).is_some_and(|node| node != absent);
                 scenario.has_ttls && nodes == 3 && is_another_wrong
             }
-            // A replica refuses an old hint only if it has purged something since.
+            // Fallbacks alone must acknowledge a write, while its replicas reach each other and purge.
             Canary::OnlyCopiesAge => {
-                let is_sloppy = scenario.lanes.iter().any(|lane| lane.space.sloppy);
-                is_sloppy
-                    && node_with(|fault| fault.is_absence() && fault.trouble == Trouble::Split).is_some()
+                scenario.lanes.iter().any(|lane| has_enough_fallbacks(&lane.space, nodes))
+                    && node_with(Fault::is_long_split).is_some()
             }
             _ => unreachable!("{canary:?} belongs to another workload"),
         }

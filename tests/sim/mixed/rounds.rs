@@ -17,6 +17,8 @@ pub const BUSY_MS: u64 = 3_000;
 const WRONG_BY_MS: u64 = 2 * 3_600_000;
 /// A restart is shorter than this, and an outage longer.
 const RESTART_MS: u64 = 300;
+/// After so long a node has noticed that a link is cut.
+const NOTICED_MS: u64 = 1_500;
 /// The probability that a round has a kind of fault that its seed has switched on.
 const OFTEN: f64 = 0.85;
 
@@ -158,8 +160,14 @@ impl Round {
         Round { faults, change, rest_ms }
     }
 
-    /// A time in the busy phase. It is mostly near the beginning of a short fault, which few writes would meet otherwise.
+    /// A time in the busy phase, or just after it. It is mostly near the beginning of a short fault, which few writes would meet otherwise.
     pub fn moment_of_a_write(&self, rng: &mut StdRng) -> u64 {
+        // Fallbacks alone acknowledge a write only when its coordinator has noticed that the replicas are away.
+        if let Some(split) = self.faults.iter().find(|fault| fault.is_long_split())
+            && rng.random_bool(0.7)
+        {
+            return split.begins_ms + NOTICED_MS + rng.random_range(0..300_u64);
+        }
         let short = Vec::from_iter(
             self.faults.iter().filter(|fault| fault.lasts_ms.is_some() && fault.begins_ms < BUSY_MS),
         );
@@ -192,6 +200,10 @@ impl Fault {
 
     pub fn is_absence(&self) -> bool {
         self.is_of_reach() && self.lasts_ms.is_none()
+    }
+
+    pub fn is_long_split(&self) -> bool {
+        self.is_absence() && self.trouble == Trouble::Split
     }
 
     pub fn is_of_a_clock(&self) -> bool {

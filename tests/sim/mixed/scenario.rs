@@ -90,9 +90,14 @@ fn strict(name: &str, conflicts: Conflicts) -> Space {
     Space { name: name.into(), conflicts, ..default_space(3) }
 }
 
+/// Whether fallbacks alone can acknowledge a write.
+pub fn has_enough_fallbacks(space: &Space, nodes: usize) -> bool {
+    space.sloppy && 2 * usize::from(space.n) <= nodes
+}
+
 fn lanes(rng: &mut StdRng, nodes: usize, often: f64) -> Vec<Lane> {
     // A key needs a node that is not its replica, or it has no fallback.
-    let n: u8 = if nodes == 3 { 2 } else { one_of(rng, [2, 3, 3]) };
+    let n: u8 = if nodes == 3 { 2 } else { one_of(rng, [2, 3]) };
     // Writes ask for all `n` themselves. If the keyspace did, no change of the owners could end while a node is absent.
     let w = n - 1;
     let sloppy =
@@ -109,8 +114,12 @@ fn lanes(rng: &mut StdRng, nodes: usize, often: f64) -> Vec<Lane> {
     let mut lanes = Vec::new();
     for (number, (space, port, probability)) in all.into_iter().enumerate() {
         if number == surely || rng.random_bool(probability) {
-            // Only the few writes that meet an outage go to a fallback.
-            let keys = if space.sloppy { 24 } else { one_of(rng, [4, 8]) };
+            // Only the few writes that meet an outage go to a fallback, and even fewer to fallbacks alone.
+            let keys = match space.sloppy {
+                true if has_enough_fallbacks(&space, nodes) => 96,
+                true => 24,
+                false => one_of(rng, [4, 8]),
+            };
             let has_index = port == Port::Grpc && rng.random_bool(0.25);
             lanes.push(Lane { space: Arc::new(space), port, has_index, keys });
         }
@@ -129,7 +138,7 @@ fn swarm_faults(rng: &mut StdRng) -> Mix {
 pub fn draw(seed: u64) -> Scenario {
     let rng = &mut StdRng::seed_from_u64(mix(seed, 83, 0));
     let often = one_of(rng, [0.6, 0.8, 0.95]);
-    let nodes = one_of(rng, [3, 3, 3, 4, 4]);
+    let nodes = one_of(rng, [3, 3, 3, 4, 4, 5]);
     let lanes = lanes(rng, nodes, often);
     let has_transactions = rng.random_bool(0.35);
     let kinds = Kinds {
