@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! 1. Either all heirs get the hint, or it stays: one batch deletes it and writes the new ones.
-//! 2. If a limit is reached, the old hint stays, and this is tried again later. The limits on all hints together may be exceeded by the
-//!    new hints of one old hint. Otherwise a node that is full of hints for a former member could never get rid of them.
+//! 2. If a limit is reached, the old hint stays, and this is tried again later. Neither the hints for the former target nor the
+//!    new ones of this hint count for the limits on all hints together. Otherwise a node that is full could never get rid of them.
 
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
@@ -72,7 +72,8 @@ impl Book {
         let mut handed_on = HandedOn { batch: forget(from, hint), counted: Vec::new() };
         let Hint { at, stands_in, .. } = *hint;
         let body = Body { at, storage_key: &hint.storage_key, record: &hint.record, stands_in };
-        let excess = hint.bytes.saturating_mul(heirs.len() as u64);
+        let waiting = self.accounts().get(&from).map_or(0, |account| account.bytes);
+        let excess = waiting + hint.bytes * heirs.len() as u64;
         for heir in heirs {
             match self.add_of(now, *heir, &body, excess) {
                 Ok(new) => {
@@ -150,13 +151,14 @@ mod tests {
         let storage = MemoryStorage::default();
         let window = Duration::from_secs(60);
         let limits = Limits { window, target_bytes: 10_000, total_bytes: 500, disk_percent: 10 };
-        let mut book = Book::load(&storage, limits).expect("readable");
+        let mut book = Book::load(&storage, limits.clone()).expect("readable");
         while let Ok(new) = book.add(NOW, GONE, b"dkey", b"record", true) {
             storage.write(&new.batch).expect("written");
         }
         let hints = page(&storage, GONE, 0, 2, u64::MAX).expect("readable").hints;
+        let mut book = Book::load(&storage, Limits { total_bytes: 1, ..limits }).expect("readable");
         let heirs = [2, 3, 4].map(NodeId);
-        book.hand_on(NOW, GONE, &hints[0], &heirs).expect("one hint may exceed the limit");
+        book.hand_on(NOW, GONE, &hints[0], &heirs).expect("one hint goes on, even under a lower limit");
         book.strike(GONE, hints[0].seq, hints[0].bytes, true);
         assert_eq!(book.hand_on(NOW, GONE, &hints[1], &heirs), Err(NoHint::TotalBytes));
     }

@@ -1,7 +1,7 @@
 //! The hints that a node stores: a log for each target, and the sizes of these logs.
 //!
 //! The key of a hint is `h`, the target (8 bytes) and a sequence number (8 bytes). Its value has a checksum,
-//! and says when the write was made, the storage key of the record, and the record.
+//! and has a date, the storage key of the record, and the record.
 //!
 //! If this node keeps a hint as a fallback, there is a second entry, with which reads find the hint by its
 //! record. The key is `f`, the hash of the record's storage key (16 bytes), the target and the sequence
@@ -13,7 +13,7 @@
 //! Invariants:
 //! 1. The counted sizes are never smaller than what is stored. A hint is counted before it is written, and
 //!    subtracted after it was deleted.
-//! 2. No hint is stored past a limit, and the refusal says which limit it was.
+//! 2. No new hint is stored past a limit, and the refusal says which limit it was. One that is handed on may be (`heirs.rs`).
 //! 3. The [`Book`] knows where the stored hints are, by their sequence numbers (`numbers.rs`). So nobody has
 //!    to search the storage for the first one. Such a search would have to skip all hints that were deleted lately.
 //!    After a failed sync the book may lack a stored hint. But then the node stops, and the next start finds the hint.
@@ -145,6 +145,13 @@ pub struct HintPage {
     pub more: bool,
 }
 
+impl HintPage {
+    /// The greatest sequence number in the page.
+    pub fn last(&self) -> Option<u64> {
+        self.hints.iter().map(|hint| hint.seq).chain(self.damaged.iter().map(|(seq, _)| *seq)).max()
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Body<'a> {
     pub at: WallMs,
@@ -156,6 +163,11 @@ pub(super) struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
+    fn seal(&self, key: &[u8]) -> Vec<u8> {
+        // Encoding can't fail: a Vec grows as needed, and serializing the body never returns an error.
+        schema::seal(key, &postcard::to_extend(self, Vec::new()).expect("a Vec takes any hint"))
+    }
+
     /// `None` if the stored hint is damaged.
     fn read(key: &[u8], value: &'a [u8]) -> Option<Body<'a>> {
         postcard::from_bytes(schema::open(key, value).ok()?).ok()
@@ -317,9 +329,7 @@ impl Book {
     ) -> Result<NewHint, NoHint> {
         let seq = (now.0 << 16).max(self.last + 1);
         let key = schema::hint_key(target, seq);
-        // Encoding can't fail: a Vec grows as needed, and serializing the body never returns an error.
-        let encoded = postcard::to_extend(body, Vec::new()).expect("a Vec takes any hint");
-        let value = schema::seal(&key, &encoded);
+        let value = body.seal(&key);
         let bytes = length(key.len() + value.len());
         let total = self.bytes().saturating_add(bytes).saturating_sub(excess);
         let of_disk = self.disk.map_or(u64::MAX, |disk| disk / 100 * self.limits.disk_percent);
@@ -418,6 +428,14 @@ pub fn forget(target: NodeId, hint: &Hint) -> Batch {
         batch.delete(schema::stand_in_key(&hint.storage_key, target, hint.seq));
     }
     batch
+}
+
+/// Adds to a batch that the hint is stored with another date.
+pub fn set_date(target: NodeId, hint: &Hint, at: WallMs, batch: &mut Batch) {
+    let key = schema::hint_key(target, hint.seq);
+    let body = Body { at, storage_key: &hint.storage_key, record: &hint.record, stands_in: hint.stands_in };
+    let value = body.seal(&key);
+    batch.put(key, value);
 }
 
 /// How often the search for a fallback's records is repeated if a hint was moved in the meantime.

@@ -42,7 +42,8 @@
 //! - Monotonic clocks measure how old a message or a fence is, and they stand still while a machine is suspended. So a
 //!   message that was delayed by this looks younger than it is, and may be stored.
 //! - Releases below level 14 have no probations. A node of this release answers their requests, but leads no purge that needs one of them.
-//! - A hint that a fallback has stored below level 15 has a date, and rule 6 may refuse it.
+//! - The hint of a fallback has a date if it was stored below level 15, or is on an old copy of a disk. Rule 6 may refuse it.
+//! - A replica with a full disk refuses the hints of fallbacks, and can't make room by a purge meanwhile.
 //! - If a `siblings` record has a live version beside tombstones, it is kept whole, because the tombstones'
 //!   contexts are needed.
 

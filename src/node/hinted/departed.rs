@@ -44,8 +44,7 @@ impl Hints {
             let bytes = u64::try_from(SWEEP_BYTES).unwrap_or(u64::MAX);
             let page = self.page(target, after, SWEEP_RECORDS, bytes).await;
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
-            let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
-            after = last.max().unwrap_or(after);
+            after = page.last().unwrap_or(after);
             for (seq, bytes) in page.damaged {
                 self.metrics.hints_damaged.inc();
                 self.forget(target, &bytes_only(seq, bytes));
@@ -188,11 +187,14 @@ mod tests {
     use crate::node::store::samples::parts;
     use crate::ring::layout::ClusterMap;
     use crate::ring::preflist::homes;
+    use crate::ring::release::ReleaseLevel;
     use crate::ring::samples::map;
     use crate::storage::memory::MemoryStorage;
     use crate::storage::{Storage, schema};
     use crate::types::ids::{KeyspaceId, PartitionId};
     use crate::types::key::Key;
+    use crate::types::limits::HINT_PAGE_ITEMS;
+    use crate::types::time::WallMs;
     use crate::version::hlc::Stamp;
     use crate::version::record::{LwwVersion, Payload, Record};
 
@@ -229,6 +231,28 @@ mod tests {
             hints.book().strike(GONE, hint.seq, hint.bytes, false);
             assert_eq!(page().await, kept[deleted..]);
         }
+    }
+
+    #[tokio::test]
+    async fn the_only_copies_on_an_old_copy_of_a_disk_get_the_dates_of_their_writes() {
+        let storage: Arc<dyn Storage> = Arc::new(MemoryStorage::default());
+        let map = ClusterMap { level: ReleaseLevel::NEWEST, ..map(5) };
+        let hints = hints(&storage, &watch::Sender::new(Arc::new(map)));
+        let (stamp, payload) = (Stamp::at(WallMs(5_000)), Payload::Value("v".into()));
+        let record = Record::Lww(LwwVersion { stamp, node: GONE, payload, expires_at: None, request: None });
+        let bytes = codec::encode_record(&record).into();
+        let count = HINT_PAGE_ITEMS + 1;
+        for _ in 0..count {
+            hints.stand_in(GONE, &storage_key(0, 1), &bytes, None, |_| {});
+        }
+        hints.committer.wait_for_earlier_jobs().await.expect("written");
+        let dates = || {
+            let stored = queue::page(&*storage, GONE, 0, usize::MAX, u64::MAX).expect("readable").hints;
+            Vec::from_iter(stored.iter().map(|hint| hint.at))
+        };
+        assert_eq!(dates(), vec![queue::AGELESS; count]);
+        hints.date_all().await.expect("written");
+        assert_eq!(dates(), vec![WallMs(5_000); count]);
     }
 
     /// After the hints are handed on, each key is stored on all its home replicas or in their hints, and on

@@ -4,7 +4,7 @@
 //! *hint*.
 //!
 //! - [`Hints`] stores the hints and counts them. A hint is counted before the commit thread writes it, and
-//!   subtracted after it was deleted. So the count is never too small, and the limits hold.
+//!   subtracted after it was deleted. So the count is never too small, and no new hint passes a limit.
 //! - [`delivery`] sends the hints, with one task for each other node.
 //! - [`departed`] gives the hints for a node that has left the cluster to the nodes that have its keys now.
 //!
@@ -338,14 +338,33 @@ impl Hints {
             self.committer.write(Batch::new()).await?;
             let page = self.page(target, after, HINT_PAGE_ITEMS, HINT_PAGE_BYTES).await;
             let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
-            let last = page.hints.iter().map(|hint| hint.seq).chain(page.damaged.iter().map(|(seq, _)| *seq));
-            after = last.max().unwrap_or(after);
+            after = page.last().unwrap_or(after);
             for hint in page.hints.iter().filter(|hint| self.is_dropped(&hint.storage_key)) {
                 self.metrics.hints_dropped.inc();
                 self.forget(target, hint);
             }
             if !page.more {
                 break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each ageless hint the date of its write. A node does this when its disk turns out to be an old copy. It may have delivered
+    /// these hints since the copy was made, and purges have then stopped waiting for them.
+    pub async fn date_all(&self) -> Result<(), Cause> {
+        for target in self.targets() {
+            let mut after = Some(0);
+            while let Some(last) = after {
+                let page = self.page(target, last, HINT_PAGE_ITEMS, HINT_PAGE_BYTES).await;
+                let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
+                let mut batch = Batch::new();
+                for hint in page.hints.iter().filter(|hint| hint.at == AGELESS) {
+                    let written = codec::decode_record(&hint.record).map(|record| record.stamp().wall());
+                    queue::set_date(target, hint, written.unwrap_or_default(), &mut batch);
+                }
+                self.committer.write(batch).await?;
+                after = if page.more { page.last() } else { None };
             }
         }
         Ok(())

@@ -5,7 +5,7 @@
 //!
 //! | keys | what makes up for them |
 //! | --- | --- |
-//! | hints and their pointers | anti-entropy |
+//! | hints and their pointers | anti-entropy, and for a sloppy write the other nodes that have taken it |
 //! | outcomes of requests | the other replicas decide for ten minutes whether a request is new |
 //! | regions of Merkle trees | they are rebuilt |
 //! | entries of a journal | its readers get a gap |

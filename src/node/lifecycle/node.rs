@@ -479,6 +479,7 @@ impl Node {
     /// its records from the other replicas. `incarnation` is its number, and is already stored in the data
     /// directory. The names of new versions were changed when the node started.
     pub async fn begin_incarnation(&self, incarnation: Incarnation) -> Result<(), StartError> {
+        self.service.coordinator.hints.date_all().await?;
         let mut batch = self.service.coordinator.refill.begin_incarnation();
         batch.delete(schema::meta_key(schema::META_ADMITTED));
         let storage_failed = |error: StorageError| StartError::Storage(error.to_string());
