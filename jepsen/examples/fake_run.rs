@@ -157,6 +157,8 @@ fn main() -> std::io::Result<()> {
         ];
         let test = Test {
             workload: workload.into(),
+            version: "no server".into(),
+            engine: "lsm".into(),
             nemeses: vec!["partition".into(), "kill".into(), "pause".into()],
             seed: 7 + i as u64,
             nodes: ["n1", "n2", "n3", "n4", "n5"].map(String::from).to_vec(),

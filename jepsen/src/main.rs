@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quoral_jepsen::checker::{Valid, canary};
-use quoral_jepsen::cluster::Isolation;
+use quoral_jepsen::cluster::{Engine, Isolation};
 use quoral_jepsen::history::History;
 use quoral_jepsen::runner::{self, Finished, Plan, Requirements};
 use quoral_jepsen::{nemesis, network, report, schedule, serve, workload};
@@ -93,6 +93,9 @@ struct Common {
     /// An older `quoral` binary, which each founder runs until a nemesis restarts it.
     #[arg(long)]
     old_binary: Option<PathBuf>,
+    /// The storage engine of all nodes.
+    #[arg(long, value_enum, default_value_t = Engine::Lsm)]
+    engine: Engine,
     /// The directory for the reports.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
@@ -104,7 +107,7 @@ struct TestArgs {
     #[arg(long, default_value = "register")]
     workload: String,
     /// The nemeses, separated by commas; `none` for a run without faults. `list` shows their names, and
-    /// `all` takes each of them, in an order that the seed decides.
+    /// `all` takes each of them that suits the engine, in an order that the seed decides.
     #[arg(long, value_delimiter = ',', default_value = "kill,partition")]
     nemesis: Vec<String>,
     #[command(flatten)]
@@ -238,7 +241,7 @@ async fn one(
         .ok_or_else(|| format!("--workload: {workload:?} is unknown; `list` shows all workloads"))?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seed = common.seed.unwrap_or_else(|| now.map_or(0, |now| now.as_secs()));
-    let nemeses = if nemeses == ["all"] { nemesis::shuffled(seed) } else { nemeses };
+    let nemeses = if nemeses == ["all"] { all_nemeses(seed, common.engine) } else { nemeses };
     let nemeses: Vec<String> =
         nemeses.into_iter().filter(|name| name != "none" && !name.is_empty()).collect();
     if let Some(unknown) = nemeses.iter().find(|name| nemesis::by_name(name).is_none()) {
@@ -258,15 +261,17 @@ async fn one(
     let old_binary = common.old_binary.as_ref().map(found_old).transpose()?;
     let old = old_binary.as_ref().map(|path| format!(" --old-binary {}", path.display())).unwrap_or_default();
     let threads = common.threads.map(|threads| format!(" --threads {threads}")).unwrap_or_default();
+    let engine = common.engine.name();
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --founders {founders} --clients {} --rate {} --timeout-ms {} --seed {seed}{secure}{old}{threads}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --engine {engine} --seed {seed}{secure}{old}{threads}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
-    eprintln!("== {workload} against {listed}, {} s, seed {seed}{secure}", common.time);
+    eprintln!("== {workload} against {listed} on {engine}, {} s, seed {seed}{secure}", common.time);
     let plan = Plan {
         binary: binary(common.binary.as_deref())?,
         old_binary,
+        engine: common.engine,
         store: common.store.clone(),
         nemeses,
         time,
@@ -286,6 +291,13 @@ async fn one(
     Ok(done)
 }
 
+/// The names of all nemeses that suit an engine, in an order that the seed decides.
+fn all_nemeses(seed: u64, engine: Engine) -> Vec<String> {
+    let mut names = nemesis::shuffled(seed);
+    names.retain(|name| nemesis::by_name(name).is_some_and(|nemesis| nemesis.suits_engine(engine).is_ok()));
+    names
+}
+
 async fn all(args: AllArgs) -> Result<Valid, String> {
     let is_unknown = |name: &String| workload::by_name(name).is_none();
     if let Some(unknown) = args.workloads.iter().find(|name| is_unknown(name)) {
@@ -302,7 +314,7 @@ async fn all(args: AllArgs) -> Result<Valid, String> {
     let mut table = Table::default();
     for workload in &workloads {
         for group in &groups {
-            if let Some(why) = misfit(workload, group) {
+            if let Some(why) = misfit(workload, args.common.engine, group) {
                 table.lines.push(format!("{workload:16} {:40} left out: {why}", group.join(",")));
                 continue;
             }
@@ -313,10 +325,11 @@ async fn all(args: AllArgs) -> Result<Valid, String> {
     Ok(table.show())
 }
 
-/// Why one of these nemeses does not suit a workload, if that is so.
-fn misfit(workload: &str, nemeses: &[String]) -> Option<String> {
+/// Why one of these nemeses does not suit a workload or an engine, if that is so.
+fn misfit(workload: &str, engine: Engine, nemeses: &[String]) -> Option<String> {
     let settings = workload::by_name(workload)?.settings();
-    nemeses.iter().find_map(|name| nemesis::by_name(name)?.suits(&settings).err())
+    let mut nemeses = nemeses.iter().filter_map(|name| nemesis::by_name(name));
+    nemeses.find_map(|nemesis| nemesis.suits(&settings).and(nemesis.suits_engine(engine)).err())
 }
 
 /// Makes the runs of `--short`. Each run has another seed, counted up from the given one.
@@ -383,6 +396,8 @@ async fn analyze(name: &str, file: &Path) -> Result<Valid, String> {
     let verdicts = runner::judge(&*workload, history.clone(), Requirements::FULL.acknowledged).await?;
     let test = report::Test {
         workload: name.into(),
+        version: String::new(),
+        engine: String::new(),
         nemeses: Vec::new(),
         seed: 0,
         nodes: Vec::new(),

@@ -15,7 +15,7 @@
 //! the run invalid.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -27,13 +27,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::audit::Audit;
 use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable, reports};
 use crate::client::{Answer, Client, Params};
-use crate::cluster::{Cluster, Disk, Fs, Isolation, Options};
+use crate::cluster::{Cluster, Disk, Engine, Fs, Isolation, Options};
 use crate::edn::Edn;
 use crate::nemesis::{self, Needs, Nemesis};
 use crate::probes::{self, Reads};
 use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
+use crate::system::command::{blocking, run_blocking, words};
 use crate::transactions::operation::GROUP;
 use crate::workload::{Consumer, KEYSPACE, Keys, Settings, Watchers, Worker, Workload};
 use quoral_client::proto;
@@ -45,6 +46,8 @@ pub struct Plan {
     pub binary: PathBuf,
     /// The binary that each founder runs until its first restart, if it is another one.
     pub old_binary: Option<PathBuf>,
+    /// The storage engine of all nodes.
+    pub engine: Engine,
     /// The directory for the reports of all runs.
     pub store: PathBuf,
     /// The names of the nemeses.
@@ -112,8 +115,8 @@ pub struct Finished {
 ///
 /// # Errors
 ///
-/// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload,
-/// which is checked before anything is started, or the cluster does not start.
+/// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload or
+/// the engine, which is checked before anything is started, or the cluster does not start.
 pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, String> {
     schedule::turns(plan.seed, plan.nemeses.len(), plan.time)?;
     let settings = workload.settings();
@@ -121,7 +124,14 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     for name in &plan.nemeses {
         nemeses.push(nemesis::by_name(name).ok_or_else(|| format!("unknown nemesis {name:?}"))?);
     }
-    nemeses.iter().try_for_each(|nemesis| nemesis.suits(&settings))?;
+    for nemesis in &nemeses {
+        nemesis.suits(&settings)?;
+        nemesis.suits_engine(plan.engine)?;
+    }
+    let mut version = version_of(&plan.binary).await?;
+    if let Some(old) = &plan.old_binary {
+        version = format!("{version}, upgraded from {}", version_of(old).await?);
+    }
     let run = Run::create(&plan.store, settings.name, SystemTime::now())
         .map_err(|e| format!("the directory for reports: {e}"))?;
     let options = options(&settings, &nemeses, plan, run.dir());
@@ -153,6 +163,8 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     observed.troubles.unusable.extend(stopped.err().map(|e| format!("stopping the cluster: {e}")));
     let test = Test {
         workload: settings.name.to_owned(),
+        version,
+        engine: plan.engine.name().to_owned(),
         nemeses: requested,
         seed: plan.seed,
         nodes: names,
@@ -181,6 +193,13 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     let outcome = Outcome { test: &test, history: &history, verdicts: &verdicts };
     run.write(&outcome).map_err(|e| format!("writing the reports: {e}"))?;
     Ok(Finished { valid: outcome.valid(), summary: run.summary(&outcome), dir: run.dir(), unavailable })
+}
+
+/// What a binary prints for `--version`.
+async fn version_of(binary: &Path) -> Result<String, String> {
+    let line = words(&[&binary.to_string_lossy(), "--version"]);
+    let printed = blocking(move || run_blocking(&line, "")).await.map_err(|e| e.to_string())?;
+    Ok(printed.trim().to_owned())
 }
 
 /// The verdicts of those nemeses that check the cluster at the end.
@@ -243,6 +262,7 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         spares: if needs.spares { nemesis::members::SPARES } else { 0 },
         partitions: if needs.spares { nemesis::members::PARTITIONS } else { 32 },
         disk: if needs.loop_disk && is_root { Disk::Loop(Fs::Xfs) } else { Disk::Plain },
+        engine: plan.engine,
         clocks: needs.clocks || settings.wants_clocks,
         taps: needs.taps,
         secure: plan.secure || needs.key,

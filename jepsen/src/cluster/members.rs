@@ -194,7 +194,11 @@ impl Cluster {
         } else {
             String::new()
         };
-        own.configure(&bootstrap, &(security + &redis + &dynamodb + &self.options.config))
+        own.configure(
+            &bootstrap,
+            self.options.engine,
+            &(security + &redis + &dynamodb + &self.options.config),
+        )
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.

@@ -44,7 +44,7 @@ use std::time::Duration;
 
 pub use disk::Fs;
 pub use node::Node;
-pub use options::{Disk, Isolation, Options};
+pub use options::{Disk, Engine, Isolation, Options};
 pub use output::Output;
 pub use secrets::Secrets;
 

@@ -19,6 +19,7 @@ use rustix::process::{Pid, Resource, Signal, WaitId, WaitIdOptions, getrlimit, k
 use super::clock::Clock;
 use super::disk::Loop;
 use super::ledger;
+use super::options::Engine;
 use super::output::Output;
 use super::tracer::Tracer;
 use crate::system::command::words;
@@ -146,7 +147,7 @@ impl Node {
     /// # Errors
     ///
     /// The file can't be written.
-    pub fn configure(&self, bootstrap: &str, more: &str) -> Result<(), Error> {
+    pub fn configure(&self, bootstrap: &str, engine: Engine, more: &str) -> Result<(), Error> {
         let Node { name, client, peer, http, .. } = self;
         let id = match self.origin {
             Origin::Listed => format!("id = \"{}\"\n", self.id),
@@ -154,11 +155,12 @@ impl Node {
         };
         let data = self.data();
         let data = data.strip_prefix(&self.dir).unwrap_or(&data).display();
+        let engine = engine.name();
         let (more, storage) = more.split_once("[storage]\n").unwrap_or((more, ""));
         let text = format!(
             "[node]\n{id}name = \"{name}\"\ndata_dir = \"{data}\"\n\n[listen]\nclient = \"{client}\"\n\
              peer = \"{peer}\"\nhttp = \"{http}\"\n\n[bootstrap]\n{bootstrap}\n\
-             [storage]\ncompact_bytes = 1048576\n{storage}\n{more}"
+             [storage]\nengine = \"{engine}\"\ncompact_bytes = 1048576\n{storage}\n{more}"
         );
         std::fs::write(self.config(), text).map_err(|error| Error::io("a configuration", error))
     }

@@ -32,6 +32,8 @@ pub struct Options {
     pub isolation: Isolation,
     /// What kind of disk the nodes have.
     pub disk: Disk,
+    /// The storage engine of all nodes.
+    pub engine: Engine,
     /// Whether the nodes' clocks can be moved.
     pub clocks: bool,
     /// How far the clock of every second node is always ahead, in milliseconds. This needs `clocks`.
@@ -69,6 +71,7 @@ impl Options {
             dir,
             isolation,
             disk,
+            engine: Engine::Lsm,
             clocks: false,
             skew_ms: 0,
             taps: false,
@@ -98,6 +101,26 @@ pub enum Disk {
     Plain,
     /// Each node has a file system in a file, which can lose power and become full. This needs root.
     Loop(Fs),
+}
+
+/// The setting `storage.engine` of the nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Engine {
+    /// The default of the server.
+    Lsm,
+    /// The alternative, which does not repair its own files.
+    Sled,
+}
+
+impl Engine {
+    /// The name in a configuration, and on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Engine::Lsm => "lsm",
+            Engine::Sled => "sled",
+        }
+    }
 }
 
 impl Isolation {

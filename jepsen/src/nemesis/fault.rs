@@ -41,6 +41,11 @@ pub trait Fault: Send {
         Ok(())
     }
 
+    /// Whether this fault damages the storage engine's own files.
+    fn damages_tables(&self) -> bool {
+        false
+    }
+
     /// Whether the same requests fail for as long as this fault lasts, so that `status` can be compared with them.
     fn is_steady(&self) -> bool {
         false

@@ -97,6 +97,10 @@ impl Fault for Flip {
         Damage::default().suits(workload)
     }
 
+    fn damages_tables(&self) -> bool {
+        true
+    }
+
     fn starts_first(&self) -> bool {
         true
     }

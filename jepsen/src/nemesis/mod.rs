@@ -35,7 +35,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Engine};
 use crate::edn::Edn;
 use crate::system::Error;
 use crate::workload::Settings;
@@ -86,6 +86,18 @@ impl Nemesis {
             self.fault.suits(workload)
         };
         suits.map_err(|why| format!("{} does not suit {}: {why}", self.name(), workload.name))
+    }
+
+    /// Checks whether a storage engine promises to survive this nemesis.
+    ///
+    /// # Errors
+    ///
+    /// The reason why it does not.
+    pub fn suits_engine(&self, engine: Engine) -> Result<(), String> {
+        if self.fault.damages_tables() && engine == Engine::Sled {
+            return Err(format!("{} does not suit sled: only lsm repairs its own files", self.name()));
+        }
+        Ok(())
     }
 
     /// Whether `status` can be compared with requests while this nemesis is active.
@@ -256,5 +268,15 @@ mod tests {
         assert!(!suits("wipe", "sessions"));
         assert!(!suits("kill-when-ready", "register-regular"));
         assert!(!suits("replicas", "recreate"));
+    }
+
+    #[test]
+    fn only_flipped_bits_are_kept_from_an_engine() {
+        let refused = |engine| {
+            let is_refused = |name: &&str| by_name(name).expect("it exists").suits_engine(engine).is_err();
+            NAMES.into_iter().filter(is_refused).collect::<Vec<_>>()
+        };
+        assert!(refused(Engine::Lsm).is_empty());
+        assert_eq!(refused(Engine::Sled), ["flip"]);
     }
 }

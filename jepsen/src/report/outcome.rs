@@ -9,6 +9,10 @@ use crate::history::History;
 pub struct Test {
     /// The name of the workload: `register`, `set`, …
     pub workload: String,
+    /// What the binary prints for `--version`. Empty if only a history is known.
+    pub version: String,
+    /// The name of the storage engine. Empty if only a history is known.
+    pub engine: String,
     /// The names of the nemeses, in the given order.
     pub nemeses: Vec<String>,
     /// The seed for all random choices.

@@ -68,6 +68,8 @@ pub fn test_edn(test: &Test, when: &str) -> String {
     pretty(&map([
         ("name", Edn::Str(test.workload.clone())),
         ("start-time", Edn::Str(when.into())),
+        ("version", Edn::Str(test.version.clone())),
+        ("engine", Edn::Str(test.engine.clone())),
         ("nemeses", strings(&test.nemeses)),
         ("seed", number(test.seed)),
         ("nodes", strings(&test.nodes)),

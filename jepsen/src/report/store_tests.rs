@@ -41,6 +41,8 @@ fn history() -> History {
 fn test() -> Test {
     Test {
         workload: "register".into(),
+        version: "quoral 1.2.3".into(),
+        engine: "sled".into(),
         nemeses: vec!["partition".into(), NASTY.into()],
         seed: u64::MAX,
         nodes: vec!["n1".into(), NASTY.into()],
@@ -165,6 +167,8 @@ fn results_say_what_was_found() {
         &Edn::Str(u64::MAX.to_string()),
         "no number that Clojure can't hold"
     );
+    assert_eq!(get(&options, &["version"]), &Edn::from("quoral 1.2.3"));
+    assert_eq!(get(&options, &["engine"]), &Edn::from("sled"));
     assert_eq!(get(&options, &["options", "policy"]), &Edn::Str(NASTY.into()));
 }
 
@@ -265,6 +269,7 @@ fn the_summary_names_the_worst_first() {
     let verdicts = verdicts();
     let words = run.summary(&Outcome { test: &test, history: &history, verdicts: &verdicts });
     assert!(words.starts_with("register: INVALID\n"), "{words}");
+    assert!(words.contains("quoral 1.2.3; engine sled"), "{words}");
     for part in
         ["zones  invalid, 1 anomaly", "key 3: ", "[2 5]", "left out   clock", "6.00 s without", &run.when]
     {

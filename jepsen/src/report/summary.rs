@@ -24,6 +24,9 @@ pub fn summary(outcome: &Outcome) -> String {
         verdict(view.valid).0.to_uppercase(),
         test.seed
     );
+    if !test.version.is_empty() {
+        let _ = writeln!(out, "  server     {}; engine {}", one_line(&test.version), test.engine);
+    }
     for missing in &test.left_out {
         let _ = writeln!(out, "  left out   {}", one_line(missing));
     }

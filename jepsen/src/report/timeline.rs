@@ -60,9 +60,12 @@ fn head(view: &View, plan: &Plan, out: &mut String) {
     let _ = write!(
         out,
         "<header>\n<nav><a href=\"../../index.html\">runs</a> / <a href=\"../\">{0}</a> / <a href=\"./\">{1}</a></nav>\n\
-         <h1>{0}: timeline <span class=\"pill\" style=\"background:{color}\">{word}</span></h1>\n<p>",
+         <h1>{0}: timeline <span class=\"pill\" style=\"background:{color}\">{word}</span></h1>\n\
+         <p>{2}; engine {3}</p>\n<p>",
         escape(&view.test.workload),
-        escape(view.when)
+        escape(view.when),
+        escape(&view.test.version),
+        escape(&view.test.engine)
     );
     for (class, name, count) in
         [("ok", "ok", counts.ok), ("info", "info", counts.info), ("fail", "fail", counts.fail)]
