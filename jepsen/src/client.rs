@@ -64,6 +64,8 @@ pub struct Params {
     pub key: String,
     /// `r` for a read, `w` for a write. With `None` the keyspace decides.
     pub level: Option<u32>,
+    /// Whether a get asks only the home replicas, even in a sloppy keyspace.
+    pub homes_only: bool,
     /// The time after which the node must give up.
     pub timeout: Duration,
     /// The token of the session, if the request belongs to one. A new session has an empty token.
@@ -233,7 +235,10 @@ impl Client {
     /// Reads a key through a node.
     pub async fn get(&mut self, node: usize, params: &Params) -> Answer<Found> {
         let (keys, session) = self.keys(node, params);
-        let get = keys.get(params.key.as_str()).timeout(params.timeout + PATIENCE);
+        let mut get = keys.get(params.key.as_str()).timeout(params.timeout + PATIENCE);
+        if params.homes_only {
+            get = get.sloppy(false);
+        }
         let answer = match params.level {
             Some(r) => get.r(r).with_tombstone_stamp().await,
             None => get.with_tombstone_stamp().await,

@@ -12,6 +12,7 @@ pub mod history;
 pub mod nemesis;
 pub mod network;
 pub mod probes;
+pub mod purges;
 pub mod recorder;
 pub mod report;
 pub mod runner;

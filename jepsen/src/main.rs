@@ -130,9 +130,9 @@ struct AllArgs {
                          wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
     )]
     nemeses: Vec<String>,
-    /// Make ten runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
+    /// Make eleven runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
     /// does not allow is left out, and no run fails because the machine is slow.
-    #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure"])]
+    #[arg(long, conflicts_with_all = ["workloads", "nemeses", "time", "timeout_ms", "rate", "secure", "engine"])]
     short: bool,
     #[command(flatten)]
     common: Common,
@@ -144,31 +144,35 @@ struct Short {
     nemeses: &'static [&'static str],
     seconds: u64,
     secure: bool,
+    engine: Engine,
 }
 
-/// The runs of `--short`. They contain each kind of model, and each kind of fault that takes little time. At
+impl Short {
+    /// A run without TLS and logins, on the default engine.
+    const fn plain(workload: &'static str, nemeses: &'static [&'static str], seconds: u64) -> Short {
+        Short { workload, nemeses, seconds, secure: false, engine: Engine::Lsm }
+    }
+
+    /// The same with TLS and logins.
+    const fn secure(workload: &'static str, nemeses: &'static [&'static str], seconds: u64) -> Short {
+        Short { secure: true, ..Short::plain(workload, nemeses, seconds) }
+    }
+}
+
+/// The runs of `--short`. They contain each kind of model, both engines, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 10] = [
-    Short {
-        workload: "register",
-        nemeses: &["kill", "pause", "partition", "key"],
-        seconds: 30,
-        secure: true,
-    },
-    Short { workload: "set", nemeses: &["kill", "power", "full-disk-restart"], seconds: 25, secure: false },
-    Short {
-        workload: "append",
-        nemeses: &["partition", "open-files", "log-pipe"],
-        seconds: 25,
-        secure: true,
-    },
-    Short { workload: "lww-skewed", nemeses: &["clock", "clock-day", "kill"], seconds: 25, secure: true },
-    Short { workload: "register", nemeses: &["members"], seconds: 12, secure: true },
-    Short { workload: "cas", nemeses: &["kill", "partition", "damage"], seconds: 10, secure: false },
-    Short { workload: "redis", nemeses: &["kill", "pause", "partition"], seconds: 10, secure: true },
-    Short { workload: "repeats", nemeses: &["clock", "partition", "kill"], seconds: 12, secure: false },
-    Short { workload: "dynamodb", nemeses: &["kill", "partition"], seconds: 10, secure: true },
-    Short { workload: "transactions", nemeses: &["kill", "pause"], seconds: 8, secure: true },
+const SHORT: [Short; 11] = [
+    Short::secure("register", &["kill", "pause", "partition", "key"], 30),
+    Short::plain("set", &["kill", "power", "full-disk-restart"], 25),
+    Short::secure("append", &["partition", "open-files", "log-pipe"], 25),
+    Short::secure("lww-skewed", &["clock", "clock-day", "kill"], 25),
+    Short::secure("register", &["members"], 12),
+    Short::plain("cas", &["kill", "partition", "damage"], 10),
+    Short::secure("redis", &["kill", "pause", "partition"], 10),
+    Short::plain("repeats", &["clock", "partition", "kill"], 12),
+    Short::secure("dynamodb", &["kill", "partition"], 10),
+    Short::secure("transactions", &["kill", "pause"], 8),
+    Short { engine: Engine::Sled, ..Short::plain("carts", &["partition-halves", "kill"], 21) },
 ];
 
 fn main() -> ExitCode {
@@ -337,9 +341,9 @@ async fn short(common: Common) -> Result<Valid, String> {
     // Even a slow machine can meet this deadline and keep up with this rate.
     let common = Common { timeout_ms: 5_000, rate: 200, ..common };
     let mut table = Table::default();
-    for (number, Short { workload, nemeses, seconds, secure }) in (0..).zip(SHORT) {
+    for (number, Short { workload, nemeses, seconds, secure, engine }) in (0..).zip(SHORT) {
         let seed = Some(common.seed.unwrap_or(1) + number);
-        let common = Common { seed, time: seconds, secure, ..common.clone() };
+        let common = Common { seed, time: seconds, secure, engine, ..common.clone() };
         let names = nemeses.iter().map(ToString::to_string).collect();
         let result = one(workload, names, &common, Requirements::ANYWHERE).await;
         table.add(workload, &nemeses.join(","), result);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
+use crate::client::servers::Servers;
 use crate::client::{Answer, Client, Params};
 use crate::cluster::Cluster;
 use crate::workload::{Worker, Workload};
@@ -105,16 +106,19 @@ pub async fn wait_for_hints(cluster: &Cluster, patience: Duration) {
 /// # Errors
 ///
 /// After `patience` a node still has one, or does not say.
-pub async fn wait_for_transactions(cluster: &Cluster, patience: Duration) -> Result<(), String> {
+pub async fn wait_for_transactions(
+    cluster: &Cluster,
+    monitor: &Servers,
+    patience: Duration,
+) -> Result<(), String> {
     const GAUGE: &str = "quoral_transactions_unfinished";
     /// A node updates the gauge about every 2 s, so an earlier 0 may be older than the last transaction.
     const GAUGE_LAGS: Duration = Duration::from_millis(2_500);
     let end = Instant::now() + patience;
-    let (servers, ()) = tokio::join!(cluster.add_monitor(), sleep(GAUGE_LAGS));
-    let servers = servers.map_err(|error| format!("adding a user for the metrics: {error}"))?;
+    sleep(GAUGE_LAGS).await;
     for node in cluster.members() {
         loop {
-            let found = match timeout(ANSWER_WITHIN, servers.metric(node, GAUGE)).await {
+            let found = match timeout(ANSWER_WITHIN, monitor.metric(node, GAUGE)).await {
                 Ok(Ok(0.0)) => break,
                 Ok(Ok(count)) => count.to_string(),
                 Ok(Err(error)) => error.to_string(),

@@ -26,11 +26,13 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::audit::Audit;
 use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable, reports};
+use crate::client::servers::Servers;
 use crate::client::{Answer, Client, Params};
 use crate::cluster::{Cluster, Disk, Engine, Fs, Isolation, Options};
 use crate::edn::Edn;
 use crate::nemesis::{self, Needs, Nemesis};
 use crate::probes::{self, Reads};
+use crate::purges::Purges;
 use crate::recorder::Recorder;
 use crate::report::{Outcome, Run, Test};
 use crate::schedule::{self, LEAST_HARM, LEAST_QUIET, LEAST_REST, Turn};
@@ -84,6 +86,8 @@ pub struct Requirements {
     /// Whether all requested nemeses must act. If false, nemeses that this machine does not allow are left
     /// out.
     pub all_nemeses: bool,
+    /// Whether a tombstone must be purged, if the workload needs that.
+    pub purge: bool,
     /// How long the cluster may take to recover at the end. The final reads may fail for as long again, and so
     /// may the final writes.
     pub patience: Duration,
@@ -92,10 +96,14 @@ pub struct Requirements {
 impl Requirements {
     /// The requirements of a normal run.
     pub const FULL: Requirements =
-        Requirements { acknowledged: 0.5, all_nemeses: true, patience: Duration::from_secs(60) };
+        Requirements { acknowledged: 0.5, all_nemeses: true, purge: true, patience: Duration::from_secs(60) };
     /// The requirements of a run that must work on any machine, even if it is slow or allows few faults.
-    pub const ANYWHERE: Requirements =
-        Requirements { acknowledged: 0.0, all_nemeses: false, patience: Duration::from_secs(240) };
+    pub const ANYWHERE: Requirements = Requirements {
+        acknowledged: 0.0,
+        all_nemeses: false,
+        purge: false,
+        patience: Duration::from_secs(240),
+    };
 }
 
 /// The result of a run.
@@ -189,6 +197,12 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
         verdicts.push(("secrets".into(), verdict_of(wrong.collect())));
     }
     verdicts.extend(last_checks);
+    if settings.purges {
+        // A clock that was ahead delays all later purges, by up to a day.
+        let moves_clocks = nemeses.iter().any(|nemesis| nemesis.needs().clocks);
+        let is_required = settings.needs_purge && plan.required.purge && !moves_clocks;
+        verdicts.push(("purges".into(), observed.purges.verdict(is_required)));
+    }
     verdicts.push(("nemesis".into(), nemesis_verdict(&test, &observed)));
     let outcome = Outcome { test: &test, history: &history, verdicts: &verdicts };
     run.write(&outcome).map_err(|e| format!("writing the reports: {e}"))?;
@@ -284,6 +298,7 @@ struct Observed {
     troubles: Troubles,
     /// The final reads that got no answer.
     unread: Vec<String>,
+    purges: Purges,
 }
 
 /// Problems with nemeses and nodes during the run.
@@ -305,9 +320,14 @@ async fn observe(
 ) -> Result<Observed, String> {
     let settings = workload.settings();
     let client = prepare(cluster, &settings).await?;
+    let mut monitor = None;
+    if settings.purges || settings.transacts {
+        monitor =
+            Some(cluster.add_monitor().await.map_err(|e| format!("adding a user for the metrics: {e}"))?);
+    }
     let recorder = Recorder::default();
     let stop = Arc::new(AtomicBool::new(false));
-    let keys = Arc::new(Mutex::new(settings.keys));
+    let keys = Arc::new(Mutex::new(settings.keys.clone()));
     let mut workers = tokio::task::JoinSet::new();
     for thread in 0..plan.clients {
         let mut rng = StdRng::seed_from_u64(plan.seed.wrapping_mul(1_000_003).wrapping_add(thread));
@@ -335,10 +355,9 @@ async fn observe(
     let reads = Reads { client: client.clone(), keyspace: KEYSPACE.into(), patience: plan.required.patience };
     let audited = if settings.drops_keyspace { "default" } else { KEYSPACE };
     let audit = Audit::new(client.clone(), recorder.clone(), audited);
-    let troubles = Troubles::default();
-    let mut witness = Witness { recorder: recorder.clone(), reads, audit, troubles, was_changing: false };
-    run_parts(cluster, nemeses, &mut witness, plan, settings.purges).await?;
-    let Witness { audit, mut troubles, .. } = witness;
+    let mut witness = Witness::new(recorder.clone(), reads, audit, monitor);
+    run_parts(cluster, nemeses, &mut witness, plan, &settings).await?;
+    let Witness { audit, mut troubles, monitor, purges, .. } = witness;
     stop.store(true, Ordering::Release);
     while let Some(ended) = workers.join_next().await {
         ended.map_err(|e| format!("a client panicked: {e}"))?;
@@ -346,13 +365,17 @@ async fn observe(
     let acted = nemeses.iter().map(|nemesis| (nemesis.name().to_owned(), nemesis.acted())).collect();
     if let Err(why) = recover(cluster, nemeses, &audit, plan.required.patience).await {
         troubles.unusable.push(why);
-        return Ok(Observed { recorder, acted, troubles, unread: vec!["all keys".into()] });
+        return Ok(Observed { recorder, acted, troubles, unread: vec!["all keys".into()], purges });
     }
     troubles.unusable.extend(probes::not_seen_alive(cluster, plan.required.patience).await);
     let mut count = keys.lock().unwrap_or_else(PoisonError::into_inner).count();
-    if settings.transacts {
+    if let Some(monitor) = &monitor
+        && settings.transacts
+    {
         count = count.next_multiple_of(GROUP);
-        troubles.unusable.extend(probes::wait_for_transactions(cluster, plan.required.patience).await.err());
+        troubles
+            .unusable
+            .extend(probes::wait_for_transactions(cluster, monitor, plan.required.patience).await.err());
     }
     let rng = StdRng::seed_from_u64(plan.seed);
     // This worker has process numbers that no other thread has used.
@@ -371,7 +394,7 @@ async fn observe(
     }
     probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
     troubles.unusable.extend(client.servers.surprises());
-    Ok(Observed { recorder, acted, troubles, unread })
+    Ok(Observed { recorder, acted, troubles, unread, purges })
 }
 
 /// Ends all faults and changes, and waits until each node is ready.
@@ -461,22 +484,22 @@ async fn run_parts(
     nemeses: &mut [Nemesis],
     witness: &mut Witness,
     plan: &Plan,
-    purges: bool,
+    settings: &Settings,
 ) -> Result<(), String> {
     const LONG: Duration = Duration::from_secs(120);
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let mut time = plan.time;
     let early: Vec<usize> = (0..nemeses.len()).filter(|at| !nemeses[*at].needs().clocks).collect();
-    if purges
+    if settings.purges
         && (1..nemeses.len()).contains(&early.len())
         && time >= LONG.max(schedule::least(nemeses.len()) * 2)
     {
         time /= 2;
-        let mut turns = schedule::turns(!plan.seed, early.len(), time)?;
+        let mut turns = schedule::stretched(!plan.seed, early.len(), time, settings.stretch)?;
         turns.iter_mut().flat_map(|turn| &mut turn.nemeses).for_each(|which| *which = early[*which]);
         run_nemeses(cluster, nemeses, witness, &turns, time, &mut rng).await;
     }
-    let turns = schedule::turns(plan.seed, nemeses.len(), time)?;
+    let turns = schedule::stretched(plan.seed, nemeses.len(), time, settings.stretch)?;
     run_nemeses(cluster, nemeses, witness, &turns, time, &mut rng).await;
     Ok(())
 }
@@ -503,6 +526,7 @@ async fn run_nemeses(
             break;
         }
         tokio::time::sleep_until(at.into()).await;
+        witness.count_purges(cluster).await;
         let mut active = turn.nemeses.clone();
         active.sort_by_key(|which| !nemeses[*which].starts_first());
         // Two procedures of an operator at once could destroy the last copy of a write.
@@ -536,6 +560,7 @@ async fn run_nemeses(
         calm_since = Instant::now();
     }
     tokio::time::sleep_until((begin + time).max(calm_since + LEAST_REST).into()).await;
+    witness.count_purges(cluster).await;
 }
 
 /// Records what the nemeses do, and what comes of it.
@@ -544,11 +569,25 @@ struct Witness {
     reads: Reads,
     audit: Audit,
     troubles: Troubles,
+    /// The nodes' HTTP ports, if the workload needs their metrics.
+    monitor: Option<Servers>,
+    purges: Purges,
     /// Whether a change of the ring went on after the last turn.
     was_changing: bool,
 }
 
 impl Witness {
+    fn new(recorder: Recorder, reads: Reads, audit: Audit, monitor: Option<Servers>) -> Witness {
+        let troubles = Troubles::default();
+        Witness { recorder, reads, audit, troubles, monitor, purges: Purges::default(), was_changing: false }
+    }
+
+    async fn count_purges(&mut self, cluster: &Cluster) {
+        if let Some(monitor) = &self.monitor {
+            self.purges.look(cluster, monitor).await;
+        }
+    }
+
     async fn start(&mut self, nemesis: &mut Nemesis, cluster: &mut Cluster, rng: &mut StdRng) {
         let name = nemesis.name();
         match nemesis.start(cluster, rng).await {

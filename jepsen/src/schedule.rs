@@ -114,6 +114,22 @@ pub fn turns(seed: u64, nemeses: usize, time: Duration) -> Result<Vec<Turn>, Str
     }
 }
 
+/// Plans turns and pauses that are `stretch` times as long as those of [`turns`]. If the time is too short for that, the greatest
+/// factor that fits is used.
+///
+/// # Errors
+///
+/// Those of [`turns`].
+pub fn stretched(seed: u64, nemeses: usize, time: Duration, stretch: u32) -> Result<Vec<Turn>, String> {
+    let factor = (1..=stretch).rfind(|factor| least(nemeses) * *factor <= time).unwrap_or(1);
+    let mut turns = turns(seed, nemeses, time / factor)?;
+    for turn in &mut turns {
+        turn.at *= factor;
+        turn.until *= factor;
+    }
+    Ok(turns)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,6 +175,18 @@ mod tests {
     fn three_fit_into_25_seconds() {
         for seed in 0..1_000 {
             check(&turns(seed, 3, SECOND * 25).expect("enough"), 3, SECOND * 25);
+        }
+    }
+
+    #[test]
+    fn turns_are_stretched_as_far_as_the_time_allows() {
+        for seed in 0..200 {
+            for (seconds, factor) in [(7, 1), (20, 2), (21, 3), (600, 3)] {
+                let turns = stretched(seed, 2, SECOND * seconds, 3).expect("enough");
+                check(&turns, 2, SECOND * seconds);
+                assert!(turns.iter().all(|turn| turn.until - turn.at >= LEAST_HARM * factor), "{turns:?}");
+            }
+            assert_eq!(stretched(seed, 2, SECOND * 60, 1), turns(seed, 2, SECOND * 60));
         }
     }
 

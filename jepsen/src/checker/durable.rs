@@ -4,7 +4,8 @@
 //!
 //! Only final reads are checked (`:final`). In an `lww` keyspace a final read must return the greatest
 //! acknowledged stamp, or a greater one. In a `siblings` keyspace it must return each acknowledged value,
-//! unless a write that may have happened covers that value.
+//! unless a write that may have happened covers that value. And it must return no value that an acknowledged
+//! put or delete covers. Sloppy writes count like all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::value::Val;
 use super::verdict::{Checker, Verdict};
 use crate::history::{History, Kind, Operation};
 
-/// Checks that no acknowledged write is lost.
+/// Checks that no acknowledged put or delete is lost.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Durable;
 
@@ -23,7 +24,10 @@ struct Written<'a> {
     /// The acknowledged write with the greatest stamp.
     last: Option<(i64, &'a Operation)>,
     acked: BTreeMap<Val, &'a Operation>,
+    /// The values that a write may have replaced.
     covered: BTreeSet<Val>,
+    /// The values that are surely replaced, each with an acknowledged write that covers it.
+    replaced: BTreeMap<Val, &'a Operation>,
 }
 
 impl Checker for Durable {
@@ -38,11 +42,15 @@ impl Checker for Durable {
         let is_write = |op: &&Operation| matches!(op.f.as_str(), "write" | "delete" | "append");
         for op in operations.iter().filter(is_write).filter(|op| op.may_have_happened()) {
             let own = keys.entry(op.key).or_default();
-            own.covered.extend(op.extra.get("covers").map(Val::all_of).unwrap_or_default());
+            let covers = op.extra.get("covers").map(Val::all_of).unwrap_or_default();
+            own.covered.extend(covers.iter().cloned());
             if op.outcome != Kind::Ok {
                 continue;
             }
-            own.acked.insert(Val::of(&op.input), op);
+            own.replaced.extend(covers.into_iter().map(|value| (value, op)));
+            if op.f != "delete" {
+                own.acked.insert(Val::of(&op.input), op);
+            }
             if let Some(stamp) = op.number("stamp")
                 && own.last.is_none_or(|(last, _)| last < stamp)
             {
@@ -64,6 +72,12 @@ impl Checker for Durable {
                 let found = Val::all_of(&read.output);
                 let gone = written.acked.iter().filter(|(value, _)| !written.covered.contains(value));
                 gone.filter(|(value, _)| !found.contains(value)).for_each(|(_, write)| lost(write));
+                for (value, write) in found.iter().filter_map(|value| written.replaced.get_key_value(value)) {
+                    let events = vec![write.begin, write.end, read.begin, read.end];
+                    findings.wrong(Some(read.key), events, || {
+                        format!("{value} came back after an acknowledged {}", write.f)
+                    });
+                }
             } else if let Some((stamp, write)) = written.last
                 && read.number("stamp").is_none_or(|found| found < stamp)
                 && !(write.f == "delete" && Val::of(&read.output) == Val::Nil)

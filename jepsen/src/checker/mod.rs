@@ -10,6 +10,7 @@
 //! | `lww`, `r + w <= n`, or sloppy, or blind writes with wrong clocks | `Stale` |
 //! | `siblings` with contexts | `Causal` |
 //! | sessions, with any `r` and `w` | `Sessions`, `Durable` |
+//! | `siblings`, sloppy, with deletes | `Durable` |
 //! | `cas` | `cas::Share`, `cas::SameAnswer` |
 //! | transactions | `transactions::Transactions` |
 //! | a keyspace with a feed | `watch::Watch` |

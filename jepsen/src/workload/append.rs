@@ -36,7 +36,7 @@ pub fn record_read(worker: &mut Worker, key: u64, answer: &Answer<Found>, extra:
 }
 
 /// Writes a new value with the context in `memory`, and remembers the context of the answer.
-async fn append(worker: &mut Worker, key: u64, memory: Memory) {
+pub async fn append(worker: &mut Worker, key: u64, memory: Memory) {
     let value = worker.new_value();
     worker.invoke("append", key, Edn::from(value), &[("covers", edn(&memory.seen))]);
     let answer = worker.put(key, None, digits(value), memory.context).await;

@@ -6,6 +6,7 @@
 
 mod append;
 mod batch;
+mod carts;
 mod cas;
 mod consumer;
 mod counter;
@@ -48,6 +49,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(set::Set::default()),
         Box::new(set::Set::once()),
         Box::new(set::Set::sloppy()),
+        Box::new(carts::Carts),
         Box::new(counter::Counter),
         Box::new(append::Append),
         Box::new(sessions::Sessions::lww()),

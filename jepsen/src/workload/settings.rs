@@ -56,6 +56,10 @@ pub struct Settings {
     pub drops_keyspace: bool,
     /// Whether `config` lets tombstones be purged within a run.
     pub purges: bool,
+    /// Whether a run proves too little if no tombstone is purged.
+    pub needs_purge: bool,
+    /// The factor by which faults, and the pauses between them, are longer than usual.
+    pub stretch: u32,
     /// Whether the clients speak the Redis protocol.
     pub redis: bool,
     /// Whether the clients make transactions, on whole groups of keys.
@@ -99,6 +103,8 @@ impl Settings {
             needs_request_memory: false,
             drops_keyspace: false,
             purges: false,
+            needs_purge: false,
+            stretch: 1,
             redis: false,
             transacts: false,
         }

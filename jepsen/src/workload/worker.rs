@@ -150,6 +150,7 @@ impl Worker {
             keyspace: self.keyspace.clone(),
             key: name_of(key),
             level,
+            homes_only: false,
             timeout: self.timeout,
             session: self.session.clone(),
             ttl: self.ttl,
@@ -311,10 +312,11 @@ impl Worker {
         self.node = node;
     }
 
-    /// Reads a key from all replicas through this node, which also gets the next requests.
+    /// Reads a key from all home replicas through this node, which also gets the next requests.
     pub async fn get_all(&mut self, key: u64, node: usize) -> Answer<Found> {
         self.go(node);
-        let params = Params { timeout: Duration::from_secs(10), ..self.params(key, Some(3)) };
+        let params =
+            Params { timeout: Duration::from_secs(10), homes_only: true, ..self.params(key, Some(3)) };
         self.client.get(node, &params).await
     }
 

@@ -64,6 +64,16 @@ fn durable() -> Vec<Canary> {
             draft.done(1, "append", 0, 2_i64, &[("covers", list(if bad { &[] } else { &[1] }))]);
             draft.done(2, "read", 0, list(&[2]), std::slice::from_ref(&listed));
         }),
+        Canary::new(Durable, "a sibling that no delete had seen is missing at the end", |draft, bad| {
+            draft.done(1, "append", 0, 1_i64, &[]).done(2, "append", 0, 2_i64, &[]);
+            draft.done(1, "delete", 0, Edn::Nil, &[("covers", list(&[1]))]);
+            draft.done(2, "read", 0, list(if bad { &[] } else { &[2] }), &[("final", Edn::Bool(true))]);
+        }),
+        Canary::new(Durable, "a deleted sibling is back at the end", |draft, bad| {
+            draft.done(1, "append", 0, 1_i64, &[]).invoke(1, "delete", 0, Edn::Nil);
+            draft.complete(1, if bad { Kind::Ok } else { Kind::Info }, Edn::Nil, &[("covers", list(&[1]))]);
+            draft.done(2, "read", 0, list(&[1]), &[("final", Edn::Bool(true))]);
+        }),
     ]
 }
 
