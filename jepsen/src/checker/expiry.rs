@@ -6,9 +6,9 @@
 //! `:at-ms` is when the read began, by the suite's wall clock. The time to live begins at some point during
 //! the write, and the clocks may differ by [`SLACK`].
 //!
-//! While a nemesis moves clocks (`clock`, `clock-day`, `clock-start`), and for some time after, such times
-//! mean nothing. A value written then may expire at any time, and reads are not checked then. Wrong clocks
-//! may have no other effects: values that live forever must still be there afterwards.
+//! While a nemesis moves clocks (`clock`, `clock-day`, `clock-start`), and for some time after, values may expire
+//! late. A single wrong clock can't make them expire early, but several can. Wrong clocks may have no other
+//! effects: values that live forever must still be there afterwards.
 //!
 //! Whether reads return a value that is too old is checked by [`super::Stamps`].
 
@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use super::findings::Findings;
 use super::value::Val;
 use super::verdict::{Checker, Verdict};
+use crate::edn::Edn;
 use crate::history::{History, Kind, Operation, Period};
 
 /// How far the clocks of two nodes may differ, in nanoseconds. Each clock is within 250 ms of the median, and
@@ -24,6 +25,39 @@ use crate::history::{History, Kind, Operation, Period};
 pub const SLACK: u64 = 600_000_000;
 /// How long moved clocks have an effect after they were set right, in nanoseconds.
 pub(super) const AFTERMATH: u64 = 3_000_000_000;
+
+/// The faults of clocks in a history.
+#[derive(Default)]
+pub(super) struct WrongClocks {
+    /// All of them. Values may expire late then.
+    pub any: Vec<Period>,
+    /// Those in which more than one clock may be wrong. Only then may values expire early.
+    pub several: Vec<Period>,
+}
+
+impl WrongClocks {
+    pub(super) fn of(history: &History) -> WrongClocks {
+        let mut any = history.nemesis_periods();
+        any.retain(|period| period.name.starts_with("clock"));
+        let is_single = |period: &Period| {
+            let is_near = |other: &&Period| {
+                other.began <= period.ended + AFTERMATH && period.began <= other.ended + AFTERMATH
+            };
+            let node = only_node(period);
+            node.is_some() && any.iter().filter(is_near).all(|other| only_node(other) == node)
+        };
+        let several = any.iter().filter(|period| !is_single(period)).cloned().collect();
+        WrongClocks { any, several }
+    }
+}
+
+/// The node whose clock a fault has moved, if it was just one.
+fn only_node(period: &Period) -> Option<&Edn> {
+    match period.value.get("nodes")?.as_list()? {
+        [node] => Some(node),
+        _ => None,
+    }
+}
 
 /// Checks the times to live.
 #[derive(Debug, Clone, Copy, Default)]
@@ -37,12 +71,14 @@ struct Write<'a> {
     ttl: Option<u64>,
     /// Whether all clocks were right during the write.
     timed: bool,
+    /// Whether several clocks were wrong during the write.
+    may_expire_early: bool,
 }
 
 impl Write<'_> {
     /// Whether the value may have expired at this time.
     fn may_be_gone(&self, by: u64) -> bool {
-        self.ttl.is_some_and(|ttl| !self.timed || self.op.began + ttl <= by + SLACK)
+        self.ttl.is_some_and(|ttl| self.may_expire_early || self.op.began + ttl <= by + SLACK)
     }
 
     /// Whether the value must have expired at this time.
@@ -52,7 +88,7 @@ impl Write<'_> {
     }
 }
 
-/// Whether all clocks were right during the operation.
+/// Whether none of these faults had an effect during the operation.
 fn is_timed(op: &Operation, moved: &[Period]) -> bool {
     moved.iter().all(|period| op.ended < period.began || period.ended + AFTERMATH < op.began)
 }
@@ -108,8 +144,7 @@ impl Checker for Expiry {
     }
 
     fn check(&self, history: &History) -> Verdict {
-        let moved: Vec<Period> =
-            history.nemesis_periods().into_iter().filter(|period| period.name.starts_with("clock")).collect();
+        let clocks = WrongClocks::of(history);
         let operations = history.operations();
         let mut findings = Findings::new();
         let mut keys: BTreeMap<u64, Vec<Write>> = BTreeMap::new();
@@ -120,7 +155,8 @@ impl Checker for Expiry {
                 value: Val::of(&op.input),
                 stamp: if op.outcome == Kind::Ok { op.number("stamp") } else { None },
                 ttl: ttl.map(|ttl| ttl * 1_000_000),
-                timed: is_timed(op, &moved),
+                timed: is_timed(op, &clocks.any),
+                may_expire_early: !is_timed(op, &clocks.several),
             });
         }
         let mut found = 0_u64;
@@ -128,9 +164,11 @@ impl Checker for Expiry {
         let mut untimed = 0_u64;
         for read in operations.iter().filter(|op| op.f == "read" && op.outcome == Kind::Ok) {
             let Some(writes) = keys.get(&read.key) else { continue };
-            if !is_timed(read, &moved) {
+            let is_empty = Val::of(&read.output) == Val::Nil;
+            let excuses = if is_empty { &clocks.several } else { &clocks.any };
+            if !is_timed(read, excuses) {
                 untimed += 1;
-            } else if Val::of(&read.output) == Val::Nil {
+            } else if is_empty {
                 expired += u64::from(judge_empty(read, writes, &mut findings));
             } else {
                 found += 1;

@@ -1,6 +1,6 @@
 //! Canaries for the checkers of `cas` keyspaces.
 
-use super::pair::Canary;
+use super::pair::{Canary, wrong_clocks};
 use crate::checker::cas::{Purpose, SameAnswer, Share};
 use crate::checker::draft::{Draft, Extra};
 use crate::edn::Edn;
@@ -157,6 +157,10 @@ fn locks() -> Vec<Canary> {
     vec![
         canary(of, "a lock had two holders while the clocks were right", |draft, bad| {
             draft.nemesis(if bad { "start-kill" } else { "start-clock" });
+            draft.applied("write", 2, 7, &[IF_ABSENT, TTL])
+        }),
+        canary(of, "a lock had two holders while a single clock was wrong", |draft, bad| {
+            draft.observed("start-clock", wrong_clocks(if bad { &["n1"] } else { &["n1", "n2"] }));
             draft.applied("write", 2, 7, &[IF_ABSENT, TTL])
         }),
         canary(of, "a renewal gave no time", |draft, bad| {

@@ -1,7 +1,7 @@
 //! Canaries of the checkers for sessions, durability, batches, times to live, and keyspaces with several
 //! lives.
 
-use super::pair::{Canary, list};
+use super::pair::{Canary, list, wrong_clocks};
 use crate::checker::{Batches, Draft, Durable, Expiry, Lives, Sessions};
 use crate::edn::Edn;
 use crate::history::Kind;
@@ -117,6 +117,13 @@ fn expiry() -> Vec<Canary> {
             draft.done(1, "write", 0, 1_i64, &early).done(1, "read", 0, 1_i64, &[]);
             draft.invoke(2, "read", 0, Edn::Nil).after(if bad { 1_000 } else { 2_500 });
             draft.ok(2, Edn::Nil, &[]);
+        }),
+        Canary::new(Expiry, "a single wrong clock made a value expire early", |draft, bad| {
+            let fields = [("ttl-ms", Edn::Int(2_000)), ("stamp", Edn::Int(5))];
+            draft.done(1, "write", 0, 1_i64, &fields).done(1, "read", 0, 1_i64, &[]);
+            draft.observed("start-clock", wrong_clocks(if bad { &["n1"] } else { &["n1", "n2"] }));
+            draft.done(2, "read", 0, Edn::Nil, &[]).nemesis("stop-clock");
+            draft.invoke(2, "read", 0, Edn::Nil).after(4_000).ok(2, Edn::Nil, &[]);
         }),
         Canary::new(Expiry, "a read returned a value and an expiry time in the past", move |draft, bad| {
             draft.done(1, "write", 0, 1_i64, &named);

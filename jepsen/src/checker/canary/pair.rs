@@ -41,3 +41,8 @@ impl Canary {
 pub(super) fn list(values: &[i64]) -> Edn {
     Edn::vector(values.iter().copied())
 }
+
+/// The value of the event with which a nemesis moves the clocks of these nodes.
+pub(super) fn wrong_clocks(nodes: &[&str]) -> Edn {
+    Edn::map([("nodes", Edn::vector(nodes.iter().copied()))])
+}

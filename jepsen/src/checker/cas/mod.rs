@@ -1,4 +1,4 @@
-//! Checks the keys of a `cas` keyspace. No fault excuses anything, except that a moved clock may change when a value expires.
+//! Checks the keys of a `cas` keyspace. No fault excuses anything, except that wrong clocks may change when a value expires.
 //!
 //! The operations are `:read`, `:write`, `:delete`, `:add` and `:touch`. An invocation may have `:if-absent`, `:if-stamp`,
 //! `:if-value`, `:min`, `:max` and `:ttl-ms`. A write with an answer is `ok`, and has `:applied`. If that is true, it has its

@@ -1,9 +1,10 @@
 //! What one `cas` key does if it gets its operations one after another.
 //!
 //! 1. A write takes effect exactly if its condition holds, and gets a greater stamp than all before it, also after a purge.
-//! 2. A value with a time to live expires once, and within [`SLACK`] of its time unless a clock was moved during its life.
+//! 2. A value with a time to live expires once, and within [`SLACK`] of its time. A wrong clock during its life lets it expire later,
+//!    and only several let it expire earlier.
 
-use crate::checker::expiry::{AFTERMATH, SLACK};
+use crate::checker::expiry::{AFTERMATH, SLACK, WrongClocks};
 use crate::checker::value::Val;
 use crate::edn::Edn;
 use crate::history::{Kind, Operation, Period};
@@ -100,10 +101,13 @@ impl State {
         }
     }
 
-    /// `None` if the step can't happen in this state. `moved` has the faults of clocks.
-    pub fn after(&self, step: &Step, moved: &[Period]) -> Option<State> {
+    /// `None` if the step can't happen in this state.
+    pub fn after(&self, step: &Step, clocks: &WrongClocks) -> Option<State> {
         let op = step.op;
-        if self.life.is_some_and(|life| life.latest_end < op.began && life.has_true_clocks(op.ended, moved)) {
+        if self
+            .life
+            .is_some_and(|life| life.latest_end < op.began && life.has_true_clocks(op.ended, &clocks.any))
+        {
             return None;
         }
         match (&step.act, step.stamp) {
@@ -130,9 +134,9 @@ impl State {
     }
 
     /// The state after the value has expired, if it may have by this time.
-    pub fn expired(&self, by: u64, moved: &[Period]) -> Option<State> {
+    pub fn expired(&self, by: u64, clocks: &WrongClocks) -> Option<State> {
         let life = self.life?;
-        let is_due = life.earliest_end <= by || !life.has_true_clocks(by, moved);
+        let is_due = life.earliest_end <= by || !life.has_true_clocks(by, &clocks.several);
         is_due.then_some(State { stamp: self.stamp, is_newer: true, ..State::ABSENT })
     }
 }

@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::model::{Act, State, Step};
+use crate::checker::expiry::WrongClocks;
 use crate::checker::findings::Findings;
 use crate::checker::verdict::{Checker, Verdict};
-use crate::history::{History, Kind, Operation, Period, by_key};
+use crate::history::{History, Kind, Operation, by_key};
 
 /// A key that needs more positions than this is undecided, which bounds the memory.
 const MOST_TRIED: usize = 500_000;
@@ -27,15 +28,14 @@ impl Checker for Linearizable {
 
     fn check(&self, history: &History) -> Verdict {
         let operations = history.operations();
-        let mut moved = history.nemesis_periods();
-        moved.retain(|period| period.name.starts_with("clock"));
+        let clocks = WrongClocks::of(history);
         let mut findings = Findings::new();
         let mut undecided = 0_u64;
         let keys = by_key(&operations);
         for (key, ops) in &keys {
             let steps = ops.iter().flat_map(|op| Step::all_of(op));
             let (unsure, sure) = steps.partition(|step| step.op.outcome == Kind::Info);
-            let search = Search { sure, unsure, moved: &moved };
+            let search = Search { sure, unsure, clocks: &clocks };
             match search.run() {
                 Answer::Yes => {}
                 Answer::Undecided => undecided += 1,
@@ -93,7 +93,7 @@ struct Search<'a> {
     sure: Vec<Step<'a>>,
     /// Each of these is placed once or never. They are in the order of their invocations too.
     unsure: Vec<Step<'a>>,
-    moved: &'a [Period],
+    clocks: &'a WrongClocks,
 }
 
 impl Search<'_> {
@@ -117,12 +117,12 @@ impl Search<'_> {
             let mut next = self.successors(&position);
             if next.contains(&None) {
                 let with = |state| Position { state, ..position.clone() };
-                next.push(position.state.expired(due.ended, self.moved).map(with));
+                next.push(position.state.expired(due.ended, self.clocks).map(with));
                 let mut amounts = BTreeSet::new();
                 for (at, step) in self.unsure.iter().enumerate() {
                     if step.op.begin < due.end
                         && !used.contains(&at)
-                        && let Some(state) = position.state.after(step, self.moved)
+                        && let Some(state) = position.state.after(step, self.clocks)
                         && plain_amount(step.op).is_none_or(|amount| amounts.insert(amount))
                     {
                         waiting.push_back((with(state), used.iter().copied().chain([at]).collect()));
@@ -140,7 +140,7 @@ impl Search<'_> {
         let least = position.open.iter().filter_map(rank).min();
         let mut all = Vec::new();
         for at in position.open.iter().filter(|at| rank(at) <= least) {
-            let next = position.state.after(&self.sure[*at], self.moved).map(|state| {
+            let next = position.state.after(&self.sure[*at], self.clocks).map(|state| {
                 let open = position.open.iter().copied().filter(|other| other != at).collect();
                 self.opened(Position { begun: position.begun, open, state })
             });

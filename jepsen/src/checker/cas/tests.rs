@@ -5,9 +5,10 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::model::{State, Step};
 use super::order::Linearizable;
+use crate::checker::expiry::WrongClocks;
 use crate::checker::{Checker as _, Draft, Valid};
 use crate::edn::Edn;
-use crate::history::{History, Kind, Period};
+use crate::history::{History, Kind};
 
 type Fields = Vec<(&'static str, Edn)>;
 
@@ -89,15 +90,15 @@ fn history(rng: &mut StdRng, keys: u64, rounds: u64, unanswered: f64, forgets: f
 }
 
 fn has_order(state: &State, left: &[Step]) -> bool {
-    const MOVED: &[Period] = &[];
+    let clocks = WrongClocks::default();
     let sure = left.iter().map(|step| step.op).filter(|op| op.outcome != Kind::Info);
     let Some(due) = sure.min_by_key(|op| op.end) else { return true };
     let can_be_next = |at: usize| {
-        let next = state.after(&left[at], MOVED).filter(|_| left[at].op.begin < due.end);
+        let next = state.after(&left[at], &clocks).filter(|_| left[at].op.begin < due.end);
         next.is_some_and(|next| has_order(&next, &[&left[..at], &left[at + 1..]].concat()))
     };
     (0..left.len()).any(can_be_next)
-        || state.expired(due.ended, MOVED).is_some_and(|next| has_order(&next, left))
+        || state.expired(due.ended, &clocks).is_some_and(|next| has_order(&next, left))
 }
 
 #[test]
