@@ -86,8 +86,6 @@ pub struct Requirements {
     /// Whether all requested nemeses must act. If false, nemeses that this machine does not allow are left
     /// out.
     pub all_nemeses: bool,
-    /// Whether a tombstone must be purged, if the workload needs that.
-    pub purge: bool,
     /// How long the cluster may take to recover at the end. The final reads may fail for as long again, and so
     /// may the final writes.
     pub patience: Duration,
@@ -96,14 +94,10 @@ pub struct Requirements {
 impl Requirements {
     /// The requirements of a normal run.
     pub const FULL: Requirements =
-        Requirements { acknowledged: 0.5, all_nemeses: true, purge: true, patience: Duration::from_secs(60) };
+        Requirements { acknowledged: 0.5, all_nemeses: true, patience: Duration::from_secs(60) };
     /// The requirements of a run that must work on any machine, even if it is slow or allows few faults.
-    pub const ANYWHERE: Requirements = Requirements {
-        acknowledged: 0.0,
-        all_nemeses: false,
-        purge: false,
-        patience: Duration::from_secs(240),
-    };
+    pub const ANYWHERE: Requirements =
+        Requirements { acknowledged: 0.0, all_nemeses: false, patience: Duration::from_secs(240) };
 }
 
 /// The result of a run.
@@ -200,7 +194,7 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     if settings.purges {
         // A clock that was ahead delays all later purges, by up to a day.
         let moves_clocks = nemeses.iter().any(|nemesis| nemesis.needs().clocks);
-        let is_required = settings.needs_purge && plan.required.purge && !moves_clocks;
+        let is_required = settings.needs_purge && !moves_clocks;
         verdicts.push(("purges".into(), observed.purges.verdict(is_required)));
     }
     verdicts.push(("nemesis".into(), nemesis_verdict(&test, &observed)));
