@@ -1,7 +1,7 @@
 //! Gives a delete that has no context the context of the key's present values.
 //!
-//! In a `siblings` keyspace a delete replaces only what its context covers, so without one it would succeed and delete nothing.
-//! The client therefore reads the key first, as the command line and the Python client do. A value that is written between the
+//! In a `siblings` keyspace a delete replaces only what its context covers, and a cluster below level 15 deletes nothing without one.
+//! The client therefore reads the key first. That also makes all attempts delete the same. A value that is written between the
 //! read and the delete stays. A delete in an `lww` or `cas` keyspace needs no read.
 
 use std::sync::{Arc, OnceLock};

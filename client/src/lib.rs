@@ -12,12 +12,12 @@
 //! assert_eq!(profiles.get("user:7").await?.one()?.map(|value| &value[..]), Some(b"Ada".as_slice()));
 //!
 //! // In a `siblings` keyspace the values of concurrent writes are all kept. An update merges them.
+//! // A cart has one row for each item, whose value is the quantity.
 //! client.ensure_keyspace(NewKeyspace::siblings("carts").sloppy(true)).await?;
 //! let carts = client.keyspace("carts");
-//! carts.update("cart:42", |found| {
-//!     let mut items: Vec<&[u8]> = found.values().map(|value| &value[..]).collect();
-//!     items.push(b"milk");
-//!     items.join(&b"\n"[..])
+//! carts.update(("ada", "milk"), |found| {
+//!     let quantities = found.values().filter_map(|value| String::from_utf8_lossy(value).parse::<u32>().ok());
+//!     (quantities.max().unwrap_or(0) + 1).to_string()
 //! }).await?;
 //! # Ok(())
 //! # }

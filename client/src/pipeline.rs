@@ -99,7 +99,8 @@ impl Pipeline {
             let deadline = self.client.deadline(item.timeout);
             if let Some(get) = item.read_before.take() {
                 // The read is boxed, so that it takes no room in the future of each request.
-                item.cover(Box::pin(get.context_to_delete(deadline)).await?.unwrap_or_default());
+                let (context, _) = Box::pin(get.context_to_delete(deadline)).await?;
+                item.cover(context);
             }
             let send =
                 |attempt: Attempt| attempt.on_stream(&self.streams, |attempt| item.for_stream(attempt));

@@ -119,7 +119,7 @@ impl Keyspace {
     ///
     /// In an `lww` or `cas` keyspace it deletes the key's value. In a `siblings` keyspace it deletes what its
     /// [`context`](Delete::context) covers. Without a context the client reads the key first, and deletes the values that it
-    /// finds. An empty context covers nothing.
+    /// finds. With [`Context::default`], the node does that. The context of a get that has found no version covers nothing.
     pub fn delete(&self, key: impl Into<Key>) -> Delete {
         let key = key.into();
         let message = proto::DeleteRequest {
@@ -419,12 +419,13 @@ impl Get {
         })
     }
 
-    /// Reads the context for a delete of the key. `None` if the keyspace needs none.
-    pub(crate) async fn context_to_delete(self, deadline: Instant) -> Result<Option<Context>, Error> {
+    /// Reads the context for a delete of the key, and says whether fallbacks have answered. It is empty if the keyspace needs none.
+    pub(crate) async fn context_to_delete(self, deadline: Instant) -> Result<(Context, bool), Error> {
         if !self.keyspace.client.needs_context(self.keyspace.name(), deadline).await? {
-            return Ok(None);
+            return Ok((Context::default(), false));
         }
-        Ok(Some(self.timeout(deadline.saturating_duration_since(Instant::now())).await?.context))
+        let found = self.timeout(deadline.saturating_duration_since(Instant::now())).await?;
+        Ok((found.context, found.sloppy))
     }
 
     pub(crate) fn op(&self) -> Op {
@@ -513,9 +514,11 @@ impl IntoFuture for Delete {
         let Some(get) = self.read_before() else { return self.send(Written::from_delete) };
         Box::pin(async move {
             let deadline = self.keyspace.client.deadline(self.timeout);
-            let context = self.first_context.or(get.context_to_delete(deadline).await?.unwrap_or_default());
+            let (context, is_read_sloppy) = get.context_to_delete(deadline).await?;
+            let context = self.first_context.or(context);
             let time_left = deadline.saturating_duration_since(Instant::now());
-            self.context(context).timeout(time_left).send(Written::from_delete).await
+            let written = self.context(context).timeout(time_left).send(Written::from_delete).await?;
+            Ok(Written { sloppy: written.sloppy || is_read_sloppy, ..written })
         })
     }
 }

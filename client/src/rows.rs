@@ -3,6 +3,7 @@
 //! Invariants:
 //! 1. In `siblings` and `cas` keyspaces, a value that is written after the scan has read its row is not lost.
 //! 2. Once a row has changed, no error says "not applied".
+//! 3. Fallbacks are asked only if the caller has set [`Scan::sloppy`], because a number can't say that rows may be missing.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::conditional::Conditional;
 use crate::error::Error;
 use crate::item::{Item, MixedOutcome};
 use crate::keyspace::Keyspace;
-use crate::scan::{Entry, Scan};
+use crate::scan::{Entry, Pages, Scan};
 
 /// A busy node refuses a large batch as a whole, and works on little more than this at a time anyway.
 const BATCH_ITEMS: usize = 100;
@@ -23,8 +24,11 @@ const BATCH_BYTES: usize = 4 << 20;
 
 impl Scan {
     /// Counts the rows, by reading them all. The number is exact if nobody writes meanwhile.
+    ///
+    /// Like [`Scan::delete_all`] and [`Scan::expire_all`], this ignores the keyspace's setting `sloppy`, and fails if too few home
+    /// replicas answer.
     pub async fn count(self) -> Result<u64, Error> {
-        let mut pages = self.pages();
+        let mut pages = self.strict_pages();
         let mut count = 0;
         while let Some(page) = pages.next().await? {
             count += page.entries.len() as u64;
@@ -59,6 +63,12 @@ impl Scan {
         self.change_all(Some(ttl)).await
     }
 
+    /// Keeps invariant 3.
+    fn strict_pages(mut self) -> Pages {
+        self.message.sloppy.get_or_insert(false);
+        self.pages()
+    }
+
     /// Without a `ttl` the rows are deleted.
     #[inline(never)]
     fn change_all(self, ttl: Option<Duration>) -> Boxed<'static, u64> {
@@ -83,7 +93,7 @@ struct Writer {
 
 impl Writer {
     async fn change_all(&mut self, scan: Scan, ttl: Option<Duration>) -> Result<u64, Error> {
-        let mut pages = scan.pages();
+        let mut pages = scan.strict_pages();
         let mut count = 0;
         while let Some(page) = pages.next().await? {
             let is_cas = self.is_cas().await?;

@@ -139,6 +139,13 @@ impl Scan {
         self
     }
 
+    /// Whether fallbacks may answer in place of home replicas that can't be reached. This is only possible in a scan of one
+    /// partition key. The default is the keyspace's setting. [`Pages::is_sloppy`] tells whether they did.
+    pub fn sloppy(mut self, sloppy: bool) -> Scan {
+        self.message.sloppy = Some(sloppy);
+        self
+    }
+
     /// How long each page may take, with all attempts. The default is the client's timeout.
     pub fn timeout(mut self, timeout: Duration) -> Scan {
         self.timeout = Some(timeout);
@@ -148,7 +155,7 @@ impl Scan {
     /// Reads page by page. Each page is one message of a node. Programs that store the cursor, to continue
     /// the scan later, need this.
     pub fn pages(self) -> Pages {
-        Pages { scan: self, stream: None, is_done: false }
+        Pages { scan: self, stream: None, is_done: false, is_sloppy: false }
     }
 
     /// Reads the entries as a stream. The stream holds one page in memory at a time, and ends after the first
@@ -169,6 +176,7 @@ pub struct Pages {
     scan: Scan,
     stream: Option<Streaming<ScanResponse>>,
     is_done: bool,
+    is_sloppy: bool,
 }
 
 impl Pages {
@@ -176,6 +184,11 @@ impl Pages {
     /// [`Scan::cursor`].
     pub fn cursor(&self) -> &Bytes {
         &self.scan.message.cursor
+    }
+
+    /// Whether fallbacks have answered for any page so far. Entries may then be old or missing.
+    pub fn is_sloppy(&self) -> bool {
+        self.is_sloppy
     }
 
     /// Reads the next page. Returns `None` after the last one.
@@ -236,6 +249,7 @@ impl Pages {
     fn take_page(&mut self, message: ScanResponse) -> Page {
         let remaining = &mut self.scan.message;
         self.is_done = message.cursor.is_empty();
+        self.is_sloppy |= message.sloppy;
         if remaining.limit > 0 {
             match remaining.limit.saturating_sub(message.entries.len() as u64) {
                 // A limit of 0 would mean no limit.

@@ -30,14 +30,11 @@ impl Keyspace {
     ///
     /// ```no_run
     /// # async fn f(carts: quoral_client::Keyspace) -> Result<(), quoral_client::Error> {
-    /// use std::collections::BTreeSet;
-    /// let add_milk = |found: &quoral_client::Found| {
-    ///     let carts: Vec<_> = found.values().map(|cart| String::from_utf8_lossy(cart)).collect();
-    ///     let mut items: BTreeSet<&str> = carts.iter().flat_map(|cart| cart.lines()).collect();
-    ///     items.insert("milk");
-    ///     items.into_iter().collect::<Vec<_>>().join("\n")
+    /// let one_more = |found: &quoral_client::Found| {
+    ///     let quantities = found.values().filter_map(|value| String::from_utf8_lossy(value).parse::<u32>().ok());
+    ///     (quantities.max().unwrap_or(0) + 1).to_string()
     /// };
-    /// carts.update("cart:42", add_milk).await?;
+    /// carts.update(("ada", "milk"), one_more).await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -115,7 +115,8 @@ impl Context {
 
     /// Whether the context covers no version. That is so when no replica that answered had ever seen the key.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        // kv.proto describes the second form, at the context of a get.
+        self.0.is_empty() || self.0 == "none"
     }
 }
 

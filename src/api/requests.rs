@@ -206,6 +206,8 @@ pub struct ScanRequest {
     pub segment: Option<ScanSegment>,
     /// How many replicas must answer for each page. If it is not given, the keyspace decides.
     pub r: Option<Level>,
+    /// Whether fallbacks may answer for one partition key. If it is not given, the keyspace decides.
+    pub sloppy: Option<bool>,
     /// The time within which each page must be read.
     pub timeout: Duration,
 }
@@ -249,6 +251,8 @@ pub struct ScanPage {
     pub left_out: Vec<LeftOut>,
     /// The cursor with which the scan continues after the last entry. `None` on the last page.
     pub cursor: Option<Bytes>,
+    /// Whether a fallback was among the replicas that answered.
+    pub sloppy: bool,
 }
 
 /// Damaged data that a scan has skipped.

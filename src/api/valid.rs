@@ -112,6 +112,12 @@ impl ScanRequest {
             None if self.reverse => {
                 return Err(Invalid::new("reverse", "a scan of the whole keyspace has no reverse order"));
             }
+            None if self.sloppy == Some(true) => {
+                return Err(Invalid::new(
+                    "sloppy",
+                    "needs a key; a scan of the whole keyspace asks no fallbacks",
+                ));
+            }
             None => {}
         }
         let timeout = self.timeout.min(limits::TIMEOUT_MAX);

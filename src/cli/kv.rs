@@ -2,7 +2,8 @@
 //!
 //! In a `siblings` keyspace `put` and `del` first read the key, and then write with the context from that
 //! read. So the write replaces the versions that the read has found. If another client writes a version in
-//! the meantime, that version is kept as a sibling. With `--context` or `--blind` nothing is read first.
+//! the meantime, that version is kept as a sibling. With `--context` or `--blind` the command reads nothing, and
+//! a blind `del` leaves the read to the node.
 //! [`super::condition`] says what a write with a condition prints.
 //!
 //! Text: `get` writes the value as it is. On a terminal a newline follows, so that the prompt of the shell stands on
@@ -28,7 +29,7 @@ use super::outfile;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{
     arg_bytes, client_key, client_level, conflicts, delete_level, get, key_object, keyspace, millis,
-    put_level, read_level, show_key, siblings_json, value_text,
+    note_sloppy, put_level, read_level, show_key, siblings_json, value_text,
 };
 use super::rows::{self, RowsArgs};
 use crate::proto;
@@ -63,7 +64,7 @@ pub struct WriteArgs {
     /// `quoral get KEY -o json` prints it.
     #[arg(long, value_name = "BASE64", conflicts_with_all = ["blind", "condition"])]
     pub context: Option<String>,
-    /// In a siblings keyspace: replace nothing, and don't read the key first.
+    /// In a siblings keyspace: read nothing first, so a put replaces nothing.
     #[arg(long, conflicts_with = "condition")]
     pub blind: bool,
     /// Consistency level: replicas that must acknowledge the write. [default: the keyspace's w]
@@ -114,8 +115,8 @@ macro_rules! conditional {
   date | quoral put now
   quoral put seat:7 Ada --if-absent --keyspace shop
   quoral put order:1 shipped --if-value paid --keyspace shop
-  quoral put cart '[\"milk\"]' --keyspace carts \\
-    --context \"$(quoral get cart --keyspace carts -o json | jq -r .context)\"
+  quoral put ada --sort milk 2 --keyspace carts --context \\
+    \"$(quoral get ada --sort milk --keyspace carts -o json | jq -r .context)\"
 
 Without VALUE and --file, or with VALUE '-', the value is read from stdin.")]
 pub struct PutArgs {
@@ -205,18 +206,26 @@ impl KeyArgs {
     }
 }
 
+/// The versions that a write replaces.
+#[derive(Default)]
+struct Seen {
+    context: Bytes,
+    /// Whether fallbacks have answered the read that found them. Then the key may have others.
+    is_sloppy: bool,
+}
+
 impl WriteArgs {
     /// The context of the write: the one that the user gave, or that of the stored versions, or none.
-    async fn context(&self, client: &Client, keyspace_name: &str, key: &Key) -> Result<Bytes, CliError> {
+    async fn seen(&self, client: &Client, keyspace_name: &str, key: &Key) -> Result<Seen, CliError> {
         if let Some(text) = &self.context {
-            return Ok(output::parse_base64("context", text)?.into());
+            return Ok(Seen { context: output::parse_base64("context", text)?.into(), is_sloppy: false });
         }
         if self.blind {
-            return Ok(Bytes::new());
+            return Ok(Seen::default());
         }
         let info = keyspace(client, keyspace_name, "write").await?;
         match conflicts(&info)? {
-            Conflicts::Lww | Conflicts::Cas => return Ok(Bytes::new()),
+            Conflicts::Lww | Conflicts::Cas => return Ok(Seen::default()),
             Conflicts::Siblings => {}
         }
         let request = proto::GetRequest {
@@ -234,7 +243,8 @@ impl WriteArgs {
             }
             error
         };
-        Ok(get(client, request).await.map_err(explain)?.context)
+        let found = get(client, request).await.map_err(explain)?;
+        Ok(Seen { context: found.context, is_sloppy: found.sloppy })
     }
 
     fn op(&self) -> Op {
@@ -297,7 +307,7 @@ impl PutArgs {
             }
             return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
         }
-        let context = self.write.context(&client, global.keyspace(), &key).await?;
+        let Seen { context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
         let request = proto::PutRequest {
             first_attempt: false,
             keyspace: global.keyspace().to_owned(),
@@ -321,7 +331,9 @@ impl PutArgs {
         let answer = client.call_kv(self.write.op(), send).await?;
         if global.json() {
             let proto::PutResponse { context, w, acks, sloppy, .. } = answer;
-            output::print_json(&Acknowledged { context, w, acks, sloppy }.to_json(&key))?;
+            output::print_json(
+                &Acknowledged { context, w, acks, sloppy: sloppy || is_sloppy }.to_json(&key),
+            )?;
         }
         Ok(Exit::Done)
     }
@@ -339,7 +351,7 @@ impl DelArgs {
         if let Some(delete) = conditional!(delete, self.write) {
             return condition::report(global, &key, &condition::send(delete, self.write.request_id).await?);
         }
-        let context = self.write.context(&client, global.keyspace(), &key).await?;
+        let Seen { context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
         let request = proto::DeleteRequest {
             first_attempt: false,
             keyspace: global.keyspace().to_owned(),
@@ -359,8 +371,12 @@ impl DelArgs {
             async move { kv.delete(request).await }
         };
         let answer = client.call_kv(self.write.op(), send).await?;
+        let sloppy = answer.sloppy || is_sloppy;
+        if sloppy {
+            note_sloppy(&show_key(&key), "a value may survive this delete");
+        }
         if global.json() {
-            let proto::DeleteResponse { context, w, acks, sloppy, .. } = answer;
+            let proto::DeleteResponse { context, w, acks, .. } = answer;
             output::print_json(&Acknowledged { context, w, acks, sloppy }.to_json(&key))?;
         }
         Ok(Exit::Done)
@@ -397,6 +413,9 @@ impl GetArgs {
         let found = if answer.found { Exit::Done } else { Exit::NotFound };
         if global.json() {
             output::print_json(&found_json(&named, &answer, self.touch.is_some()))?;
+        }
+        if answer.sloppy {
+            note_sloppy(&show_key(&named.typed), "the key may have a value that this get has missed");
         }
         match answer.siblings.as_slice() {
             [] => {
@@ -446,7 +465,7 @@ struct Acknowledged {
     w: u32,
     /// How many replicas have acknowledged the write.
     acks: u32,
-    /// Whether fallbacks were among the replicas that acknowledged the write.
+    /// Whether fallbacks have acknowledged the write, or have answered the read before it.
     sloppy: bool,
 }
 

@@ -82,6 +82,11 @@ pub fn show_key(key: &Key) -> String {
     text
 }
 
+/// Warns that an answer about `subject` came from a sloppy quorum, and says what follows from that.
+pub fn note_sloppy(subject: &str, consequence: &str) {
+    output::note(format!("quoral: {subject}: too few home replicas have answered (sloppy quorum), so {consequence}"));
+}
+
 /// Fails for a policy of a newer release, because the right way to write there is unknown.
 pub fn conflicts(info: &proto::KeyspaceInfo) -> Result<Conflicts, CliError> {
     let proto::KeyspaceInfo { name, conflicts, .. } = info;

@@ -2,7 +2,7 @@
 //!
 //! Text: one line for each value, `key<TAB>sort<TAB>value`, each part escaped as [`crate::text::escape`] says. A
 //! key with siblings has a line for each of them. JSON: one line for each key,
-//! `{"key","sort","siblings","context"}`.
+//! `{"key","sort","siblings","context"}`, with `"sloppy":true` if a fallback has answered for its page.
 //!
 //! If `--limit` leaves something out, the cursor for the next scan is printed: on stderr, or with `-o json`
 //! as the last line, `{"cursor"}`.
@@ -17,10 +17,10 @@ use super::global::{Global, whole};
 use super::number_keys::{self, KeyFormat};
 use super::output::{self, CliError, CliResult, Exit};
 use super::pages::{Known, Pages};
-use super::request::{arg_bytes, client_level, siblings_json, value_text, wire_level};
+use super::request::{arg_bytes, client_level, note_sloppy, siblings_json, value_text, wire_level};
 use super::rows;
 use crate::proto;
-use crate::text::escape::{escape, write_json};
+use crate::text::escape::{escape, excerpt, write_json};
 use crate::text::number_keys::NumberKeys;
 use crate::types::error::Invalid;
 use crate::types::key::check_partition_key;
@@ -68,6 +68,12 @@ pub struct ScanArgs {
     /// A number, one, quorum or all.
     #[arg(long, value_name = "R")]
     r: Option<Level>,
+    /// Let fallback nodes answer with the hints that they keep.
+    ///
+    /// Without this option the policy of the keyspace decides.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(requires = "key", conflicts_with = "count")]
+    sloppy: Option<bool>,
     /// KEY, --prefix, --start and --end are in base64.
     #[arg(long)]
     b64: bool,
@@ -108,6 +114,7 @@ impl ScanArgs {
             answers: self.r.map(scan_level),
             timeout_ms: 0,
             skip_damaged: false,
+            sloppy: self.sloppy,
         })
     }
 
@@ -125,17 +132,24 @@ impl ScanArgs {
             return rows::report(global, scan.count().await?);
         }
         let begin = request.cursor.clone();
+        let subject = excerpt(&request.key);
         let known = Known::ask(global).await?;
         let mut pages = Pages::new(global, &known, request, global.timeout())?;
         let mut out = BufWriter::new(io::stdout().lock());
         let keys = KeyFormat::new(numbers);
+        let mut is_sloppy = false;
         let end = loop {
-            match pages.next().await {
-                Ok(Some(page)) => output::stdout_result(write_page(&mut out, &page, &keys, global.json()))?,
+            let page = match pages.next().await {
+                Ok(Some(page)) => page,
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
-            }
+            };
+            is_sloppy |= page.sloppy;
+            output::stdout_result(write_page(&mut out, &page, &keys, global.json()))?;
         };
+        if is_sloppy {
+            note_sloppy(&subject, "rows may be old or missing");
+        }
         let cursor = output::context_text(pages.cursor());
         // If the scan failed before it returned anything, the cursor is not printed. The error may be about
         // that cursor.
@@ -172,6 +186,9 @@ fn write_page(
             let mut object = keys.object(&entry.key, &entry.sort);
             object.insert("siblings".into(), siblings_json(&entry.siblings));
             object.insert("context".into(), output::context_text(&entry.context).into());
+            if page.sloppy {
+                object.insert("sloppy".into(), true.into());
+            }
             write_json(out, &object)?;
             out.write_all(b"\n")?;
             continue;

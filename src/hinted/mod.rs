@@ -32,3 +32,4 @@ pub mod kept;
 mod numbers;
 pub mod progress;
 pub mod queue;
+pub mod ranges;

@@ -5,7 +5,7 @@
 //!
 //! If this node keeps a hint as a fallback, there is a second entry, with which reads find the hint by its
 //! record. The key is `f`, the hash of the record's storage key (16 bytes), the target and the sequence
-//! number. The value is empty.
+//! number. The value is empty. A third entry is for scans (`ranges.rs`).
 //!
 //! Sequence numbers grow with the wall clock (milliseconds, then 16 bits of counter) and never repeat among
 //! the hints of one node. So "all hints up to now" means "all hints up to this number".
@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use super::kept::OnlyCopies;
 use super::numbers::Numbers;
 use super::progress::Rate;
+use super::ranges;
 use crate::storage::schema;
 use crate::storage::{Batch, Storage, StorageError};
 use crate::types::backlog::Backlog;
@@ -348,6 +349,9 @@ impl Book {
         batch.put(key, value);
         if body.stands_in {
             batch.put(schema::stand_in_key(body.storage_key, target, seq), Vec::new());
+            if let Some(ordered) = ranges::pointer(body.storage_key, target, seq) {
+                batch.put(ordered, Vec::new());
+            }
         }
         Ok(NewHint { target, seq, batch, bytes })
     }
@@ -426,6 +430,9 @@ pub fn forget(target: NodeId, hint: &Hint) -> Batch {
     batch.delete(schema::hint_key(target, hint.seq));
     if hint.stands_in {
         batch.delete(schema::stand_in_key(&hint.storage_key, target, hint.seq));
+        if let Some(ordered) = ranges::pointer(&hint.storage_key, target, hint.seq) {
+            batch.delete(ordered);
+        }
     }
     batch
 }

@@ -225,3 +225,51 @@ fn only_copies_are_counted_after_a_restart_and_a_damaged_one_is_not_awaited_for_
     book.strike(A, second.seq, second.bytes, false);
     assert_eq!((held(&book), book.next_after(A, 0)), ((0, second.seq + 1), Some(spare.seq)));
 }
+
+#[test]
+fn the_keys_of_a_fallback_are_listed_in_the_order_of_their_sort_keys() {
+    use crate::storage::span::{Span, successor};
+    use crate::types::ids::{KeyspaceId, PartitionId};
+    use crate::types::key::Key;
+
+    let key = |partition_key: &[u8], sort: &[u8]| {
+        let key = Key::new(partition_key.to_vec(), sort.to_vec()).expect("a valid key");
+        schema::record_key(PartitionId(1), KeyspaceId(1), &key)
+    };
+    let sorts: [&[u8]; 8] = [b"", b"\0", b"\0\0", b"\0\x01", b"\0\xff", b"a", b"a\0", b"\xff"];
+    let keys = sorts.map(|sort| key(b"c\0\x01", sort));
+    let storage = MemoryStorage::new();
+    let roomy = Limits { target_bytes: u64::MAX, total_bytes: u64::MAX, ..limits() };
+    let mut book = Book::load(&storage, roomy).expect("empty");
+    for key in keys.iter().chain(&keys).chain([&key(b"c", b"other")]) {
+        storage.write(&book.add(later(0), A, key, b"record", true).expect("room").batch).expect("written");
+    }
+    let listed = |mut span: Span, reverse: bool| {
+        let mut found = Vec::new();
+        while let Some(key) = ranges::first_key(&storage, &span, reverse).expect("read") {
+            if reverse {
+                span.to.clone_from(&key);
+                found.insert(0, key);
+            } else {
+                span.from = successor(&key);
+                found.push(key);
+            }
+        }
+        found
+    };
+    for reverse in [false, true] {
+        assert_eq!(listed(Span::of_prefix(&keys[0]), reverse), keys);
+        for (from, to) in (0..keys.len()).flat_map(|to| (0..=to).map(move |from| (from, to))) {
+            assert_eq!(
+                listed(Span { from: keys[from].clone(), to: keys[to].clone() }, reverse),
+                keys[from..to]
+            );
+        }
+    }
+    let pointer = ranges::pointer(&keys[3], A, 7).expect("the key of a record");
+    assert_eq!(schema::split_stand_in_key(&pointer), Some((A, 7)));
+    for hint in all(&storage, A) {
+        storage.write(&forget(A, &hint)).expect("written");
+    }
+    assert!(listed(Span::of_prefix(&keys[0]), false).is_empty());
+}

@@ -57,6 +57,22 @@ impl PageRequest {
         TreeId { partition: self.partition, keyspace: self.keyspace }
     }
 
+    /// The storage keys between the bounds. `prefix` is the [`schema::range_prefix`] of the request.
+    pub fn span(&self, prefix: &[u8]) -> Span {
+        let full = |suffix: &[u8]| [prefix, suffix].concat();
+        let from = match &self.from {
+            Bound::Included(suffix) => full(suffix),
+            Bound::Excluded(suffix) => successor(&full(suffix)),
+            Bound::Unbounded => prefix.to_vec(),
+        };
+        let to = match &self.to {
+            Bound::Included(suffix) => successor(&full(suffix)),
+            Bound::Excluded(suffix) => full(suffix),
+            Bound::Unbounded => Span::of_prefix(prefix).to,
+        };
+        Span { from, to }
+    }
+
     /// The slot of all keys between the bounds, if they have the same one. That holds for the rows of one partition key.
     pub fn slot(&self) -> Option<u16> {
         let slot_of = |bound: &Bound<Vec<u8>>| match bound {
@@ -309,21 +325,10 @@ fn visit_page(
     add: &mut dyn FnMut(&[u8], &[u8]),
 ) -> Result<(bool, Omitted), BadPage> {
     let prefix = schema::range_prefix(request.partition, request.keyspace);
-    let full = |suffix: &[u8]| [prefix.as_slice(), suffix].concat();
-    let from = match &request.from {
-        Bound::Included(suffix) => full(suffix),
-        Bound::Excluded(suffix) => successor(&full(suffix)),
-        Bound::Unbounded => prefix.clone(),
-    };
-    let to = match &request.to {
-        Bound::Included(suffix) => successor(&full(suffix)),
-        Bound::Excluded(suffix) => full(suffix),
-        Bound::Unbounded => Span::of_prefix(&prefix).to,
-    };
-    if from >= to {
+    let span = request.span(&prefix);
+    if span.from >= span.to {
         return Ok((false, Omitted::default()));
     }
-    let span = Span { from, to };
     let room = request.items.clamp(1, SCAN_PAGE_ITEMS);
     let mut page = Filling { prefix: &prefix, record_in, add, room, bytes: 0, more: false, damage: None };
     let omitted = match omit {

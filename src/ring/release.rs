@@ -103,6 +103,9 @@ pub struct Brings {
     pub history: bool,
     /// Whether the hint of a fallback is delivered at any age, because all nodes wait for it before they purge (`src/tombstone/fallbacks.rs`).
     pub ageless_hints: bool,
+    /// Whether a delete without a context reads its `siblings` key first. Older releases return an empty context for an absent key, so
+    /// a delete with that would remove values that its client has not seen.
+    pub reading_deletes: bool,
 }
 
 impl ReleaseLevel {
@@ -163,6 +166,7 @@ impl ReleaseLevel {
             ready_indexes: level >= 14,
             history: level >= 14,
             ageless_hints: level >= 15,
+            reading_deletes: level >= 15,
         }
     }
 }

@@ -6,7 +6,7 @@
 //! - `d`, a record: partition (2), keyspace (4), slot (2), escaped partition key, sort key.
 //! - `h`, a hint: target node (8), sequence number (8).
 //! - `f`, a pointer from a record to a hint that this node keeps as a fallback: hash of the record's storage
-//!   key (16), target node (8), sequence number (8). The value is empty.
+//!   key (16), target node (8), sequence number (8). The value is empty. `hinted::ranges` has a second form.
 //! - `r`, the outcome of a write with a request id: period (8), request id (16).
 //! - `p`, a pack of such outcomes (see `replica::request_packs`): the number of the pack (8).
 //! - `o`, an outcome in the pack that is still open: its position in the pack (1).
@@ -274,6 +274,13 @@ pub fn split_record_key(storage_key: &[u8]) -> Option<(PartitionId, KeyspaceId, 
     Some((partition, keyspace, split_suffix(&storage_key[RANGE_BYTES..])?))
 }
 
+/// Splits a storage key into its *head*, which all rows of its partition key share, and its sort key.
+pub fn split_sort_key(storage_key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let start = RANGE_BYTES + SLOT_BYTES;
+    let end = storage_key.get(start..)?.windows(2).position(|pair| pair == [ESCAPE, END])?;
+    Some(storage_key.split_at(start + end + 2))
+}
+
 /// Whether [`split_record_key`] would accept this key, if its slot is right. This needs neither a hash nor an allocation.
 pub fn has_form_of_record_key(storage_key: &[u8]) -> bool {
     split_range(storage_key).is_some() && has_form_of_suffix(&storage_key[RANGE_BYTES..])
@@ -350,11 +357,10 @@ pub fn stand_in_prefix(storage_key: &[u8]) -> Vec<u8> {
 }
 
 /// The target and the sequence number of the hint that a key of a fallback's index points to; `None` if `key`
-/// does not come from [`stand_in_key`].
+/// is no such pointer.
 pub fn split_stand_in_key(key: &[u8]) -> Option<(NodeId, u64)> {
-    let rest = key.strip_prefix(&[STAND_IN_TAG])?.get(16..)?;
-    let (target, seq) = rest.split_first_chunk::<8>()?;
-    Some((NodeId(u64::from_be_bytes(*target)), u64::from_be_bytes(seq.try_into().ok()?)))
+    let (rest, seq) = key.strip_prefix(&[STAND_IN_TAG])?.get(16..)?.split_last_chunk()?;
+    Some((NodeId(u64::from_be_bytes(*rest.last_chunk()?)), u64::from_be_bytes(*seq)))
 }
 
 /// The storage key for the outcome of a write with a request id. `period` is the period in which it is

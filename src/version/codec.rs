@@ -211,6 +211,9 @@ pub fn order_of_head(head: &[u8]) -> Option<LwwOrder> {
     postcard::from_bytes(head).ok()
 }
 
+/// The context of a client that has read a `siblings` key, and has found no version. An empty context says that it has not read the key.
+pub const NO_VERSIONS: &[u8] = b"none";
+
 /// The content of a client's context. A `siblings` keyspace uses the dots, an `lww` keyspace the stamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientContext {

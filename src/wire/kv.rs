@@ -160,6 +160,7 @@ pub fn scan_request(
         cursor: message.cursor,
         segment: None,
         r,
+        sloppy: message.sloppy,
         timeout: valid::timeout(message.timeout_ms, of_call),
     }
     .validate()
@@ -217,5 +218,5 @@ pub fn scan_response(page: ScanPage) -> proto::ScanResponse {
         sort: key.as_ref().map(Key::sort_key).cloned().unwrap_or_default(),
     };
     let left_out = page.left_out.into_iter().map(left_out).collect();
-    proto::ScanResponse { entries, left_out, cursor: page.cursor.unwrap_or_default() }
+    proto::ScanResponse { entries, left_out, cursor: page.cursor.unwrap_or_default(), sloppy: page.sloppy }
 }

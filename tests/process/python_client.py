@@ -252,12 +252,14 @@ def check_siblings(kvs, clusters):
     put(0, b"apples, pears, nuts", resolved.context)
     got = get(-1)
     assert values(got) == [b"apples, pears, nuts", b"plums"], "the context that a put returns covers this put"
-    kvs[0].Delete(kv_pb2.DeleteRequest(keyspace=name, key=k), timeout=TIMEOUT)
-    assert values(get(-1)) == values(got), "a delete without a context removes nothing"
+    kvs[0].Delete(kv_pb2.DeleteRequest(keyspace=name, key=k, context=b"none"), timeout=TIMEOUT)
+    assert values(get(-1)) == values(got), "a delete that has seen no version removes nothing"
     deleted = kvs[0].Delete(kv_pb2.DeleteRequest(keyspace=name, key=k, context=got.context), timeout=TIMEOUT)
     assert not get(-1).found
     put(-1, b"anew", deleted.context)
     assert values(get(0)) == [b"anew"]
+    kvs[0].Delete(kv_pb2.DeleteRequest(keyspace=name, key=k), timeout=TIMEOUT)
+    assert not get(-1).found, "a delete without a context removes all values"
     other = kv_pb2.PutRequest(keyspace=name, key=key("other"), value=b"x", context=got.context)
     refused(kvs[0].Put, other, grpc.StatusCode.INVALID_ARGUMENT, "context")
 

@@ -196,11 +196,11 @@ async fn siblings_are_all_kept_until_replaced() {
     let answer = get(1, "cart").await;
     assert_eq!(client::values(&answer), ["late", "next", "old"]);
 
-    // A delete without a context removes nothing. A delete with the context removes everything that it has
-    // seen. A put after the delete stays.
+    // A delete with the context of an absent key removes nothing. Any other removes everything that its context
+    // has seen. A put after the delete stays.
     let of_delete =
         |context: Bytes| proto::DeleteRequest { keyspace: keyspace.clone(), ..delete("cart", context) };
-    kvs[1].clone().delete(of_delete(Bytes::new())).await.expect("deleted");
+    kvs[1].clone().delete(of_delete(get(0, "absent").await.context)).await.expect("deleted");
     assert_eq!(client::values(&get(2, "cart").await), ["late", "next", "old"]);
     let context = get(2, "cart").await.context;
     kvs[2].clone().delete(of_delete(context)).await.expect("deleted");

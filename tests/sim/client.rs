@@ -15,6 +15,7 @@ use quoral::rpc::link;
 use quoral::types::error::Applied;
 use quoral::types::ids::NodeId;
 use quoral::types::key::Position;
+use quoral::types::policy::Conflicts;
 use quoral::version::codec::{self, ClientContext};
 use quoral_cli::cli::output::{CliError, Op as CallKind};
 use tokio::time::Instant;
@@ -156,7 +157,10 @@ impl Client {
         }
     }
 
+    /// The delete is recorded as one of the values that the client has seen. Without a context, the node would delete all that it finds.
     fn delete_message(&self, ask: &Ask, context: Bytes) -> proto::DeleteRequest {
+        let has_seen_nothing = context.is_empty() && ask.space.conflicts == Conflicts::Siblings;
+        let context = if has_seen_nothing { Bytes::from_static(codec::NO_VERSIONS) } else { context };
         proto::DeleteRequest {
             keyspace: ask.space.name.clone(),
             key: Bytes::from(ask.key.clone()),
@@ -490,11 +494,11 @@ fn stamp_of(ask: &Ask, context: &[u8]) -> u64 {
     decoded(ask, context).map_or(0, |context| context.stamp.0)
 }
 
-/// The decoded context. `None` if it is empty.
+/// The decoded context. `None` if it covers nothing.
 fn decoded(ask: &Ask, context: &[u8]) -> Option<ClientContext> {
     let position = Position::of(&ask.space.name, ask.key.as_bytes());
     let decode = || codec::decode_context(context, codec::key_tag(position, b""));
-    (!context.is_empty()).then(|| decode().expect("the node's own context"))
+    (!context.is_empty() && context != codec::NO_VERSIONS).then(|| decode().expect("the node's own context"))
 }
 
 /// The node that made the new version: its dot is in the context after the write and not in the one before.

@@ -128,7 +128,12 @@ async fn write(
             let delete = proto::DeleteRequest {
                 keyspace,
                 key: put.key,
-                context: put.context,
+                // A delete that has read nothing is recorded as one that covers nothing.
+                context: if put.context.is_empty() {
+                    quoral::version::codec::NO_VERSIONS.into()
+                } else {
+                    put.context
+                },
                 timeout_ms,
                 ..Default::default()
             };

@@ -10,6 +10,8 @@
 //! the two nodes of one side run, the two nodes of the other side are stopped. So neither side learns what
 //! the other one does. The keyspace is `sloppy`, so each side accepts writes although it has too few home
 //! replicas of the cart. The keyspace keeps `siblings`, so no version of the cart is lost.
+//!
+//! As in the paper, the cart is one list, so a merge would bring a removed item back. docs/modelling.md has a cart without that fault.
 
 mod nodes;
 

@@ -191,6 +191,7 @@ pub struct DeleteResponse {
     pub w: u32,
     #[prost(uint32, tag = "3")]
     pub acks: u32,
+    /// Also true if fallbacks have answered the node's read of the key. A value may then survive the delete.
     #[prost(bool, tag = "4")]
     pub sloppy: bool,
     #[prost(uint64, tag = "5")]
@@ -371,7 +372,8 @@ pub struct GetResponse {
     /// found.
     #[prost(message, repeated, tag = "2")]
     pub siblings: ::prost::alloc::vec::Vec<Sibling>,
-    /// Covers all these values, and tombstones. It can be set when nothing was found.
+    /// Covers all these values, and tombstones. It can be set when nothing was found. In a siblings keyspace, the four bytes
+    /// "none" are the context that covers nothing. So a delete with it spares the values that were written since the get.
     #[prost(bytes = "bytes", tag = "3")]
     pub context: ::prost::bytes::Bytes,
     /// Answers that were asked for.
@@ -380,7 +382,7 @@ pub struct GetResponse {
     /// Replicas that answered.
     #[prost(uint32, tag = "5")]
     pub replies: u32,
-    /// Whether fallbacks are among them.
+    /// Whether fallbacks are among them. The key may then have newer values, even if none was found.
     #[prost(bool, tag = "6")]
     pub sloppy: bool,
     /// As in PutResponse.
@@ -423,6 +425,9 @@ pub struct ScanRequest {
     /// partition key. Without this, the scan fails there.
     #[prost(bool, tag = "12")]
     pub skip_damaged: bool,
+    /// As in GetRequest. It can be true only with a partition key: a scan of the whole keyspace never asks fallbacks.
+    #[prost(bool, optional, tag = "13")]
+    pub sloppy: ::core::option::Option<bool>,
     /// As in GetRequest.
     #[prost(oneof = "scan_request::Answers", tags = "9, 10")]
     pub answers: ::core::option::Option<scan_request::Answers>,
@@ -470,6 +475,9 @@ pub struct ScanResponse {
     pub cursor: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
+    /// Whether fallbacks have answered in place of home replicas. The page may then lack rows, or have old values.
+    #[prost(bool, tag = "4")]
+    pub sloppy: bool,
 }
 /// One request of a batch.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -896,7 +904,8 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "Get"));
             self.inner.unary(req, path, codec).await
         }
-        /// Deletes a key by writing a tombstone.
+        /// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
+        /// context, the node reads the key first, and deletes the values that it finds.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
@@ -1190,7 +1199,8 @@ pub mod kv_server {
             &self,
             request: tonic::Request<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
-        /// Deletes a key by writing a tombstone.
+        /// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
+        /// context, the node reads the key first, and deletes the values that it finds.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteRequest>,

@@ -548,6 +548,10 @@ pub struct FetchPage {
     /// From level 14 on. If it is not set, the page has all records.
     #[prost(message, optional, tag = "10")]
     pub omission: ::core::option::Option<Omission>,
+    /// Asks a fallback for the hints that it keeps. Both bounds must be those of one partition key. An older release ignores
+    /// this, and refuses the request because it is no home replica.
+    #[prost(bool, tag = "11")]
+    pub stand_in: bool,
 }
 /// Which dead records a page may leave out (see src/quorum/omission.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

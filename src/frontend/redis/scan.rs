@@ -69,6 +69,7 @@ async fn page(scope: &Scope, from: u32, count: usize) -> Result<Page, Failure> {
                 cursor: cursor.clone(),
                 segment: None,
                 r: None,
+                sloppy: None,
                 timeout,
             };
             Ok(node.scan_page(&scope.caller, request.validate()?))

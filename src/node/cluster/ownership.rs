@@ -150,6 +150,14 @@ impl Ownership {
         self.check_home(from, &map, keyspace, tree.partition)
     }
 
+    /// Refuses a peer request for the hints of a partition if the two nodes know different owners.
+    pub fn check_fallback_of(&self, from: &Sender, tree: TreeId) -> Result<(), PeerRefusal> {
+        let map = self.maps.current();
+        let keyspace = self.keyspace(&map, tree.keyspace)?;
+        check_partition(&map, tree.partition)?;
+        check_owners(from, &map, keyspace, tree.partition)
+    }
+
     fn check_home(
         &self,
         from: &Sender,

@@ -13,6 +13,7 @@
 
 pub mod delivery;
 pub mod departed;
+mod scan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

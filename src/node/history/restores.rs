@@ -199,6 +199,7 @@ impl Run<'_> {
             cursor,
             segment: Some(ScanSegment { first: *range.start(), last: *range.end(), after: None }),
             r: None,
+            sloppy: None,
             timeout: STEP_WITHIN,
         };
         let coordinator = &self.history.coordinator;

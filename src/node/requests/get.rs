@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Coordinator;
-use super::context::context_of;
+use super::context::{context_of, has_reading_deletes};
 use super::readings::KeyReading;
 use super::session::RequestSession;
 use crate::api::guard::{Permit, Permitted};
@@ -85,10 +85,15 @@ impl Coordinator {
         let is_unknown = done.sloppy || route.replicas.second.is_some();
         let holders = if is_unknown { 0 } else { done.holders };
         let siblings = record.map(|record| record.live(now)).unwrap_or_default();
+        let context = match record {
+            Some(record) => context_of(record, tag),
+            None if has_reading_deletes(route) => Bytes::from_static(codec::NO_VERSIONS),
+            None => Bytes::new(),
+        };
         Ok(GetDone {
             tombstone_stamp: record.filter(|_| siblings.is_empty()).map(Record::stamp),
             siblings,
-            context: record.map(|record| context_of(record, tag)).unwrap_or_default(),
+            context,
             r: r.into(),
             replies: done.replies,
             sloppy: done.sloppy,

@@ -138,6 +138,10 @@ pub struct PageReading {
     /// If this is given, the own copy is read around its damage, which is noted here. The page must go forward to the end of the
     /// partition, and have no other replica.
     pub skipped: Option<Arc<Mutex<Skipped>>>,
+    /// The nodes that answer with the hints that they keep.
+    pub fallbacks: Vec<NodeId>,
+    /// The hints of this node, if it is one of them.
+    pub own_hints: Option<Arc<Hints>>,
 }
 
 impl PageReading {
@@ -181,11 +185,21 @@ impl Reading for PageReading {
         (self.request.tree(), self.owners)
     }
 
+    fn reads_own_hints(&self) -> bool {
+        self.own_hints.is_some()
+    }
+
     fn needs_disk(&self) -> bool {
         self.skipped.is_some()
     }
 
     fn read_own(&self, committer: &Committer, storage: &dyn Storage) -> Result<Shown<RecordPage>, Cause> {
+        if let Some(hints) = &self.own_hints {
+            let page = hints.kept_in_range(storage, &self.request);
+            let page = page.map_err(|error| Cause::Storage(error.to_string()))?;
+            let page = decode_page(page, Omitted::default(), self.request.reverse);
+            return Ok(committer.once_all_synced(page.map_err(|bad| Cause::Storage(bad.to_string()))?));
+        }
         let leaf_before = if self.compares_leaves { committer.leaf_sum(&self.request) } else { None };
         let page = scan::page_omitting(storage, &self.request, committer.omit(self.omission));
         // A write during the read could be in the sum and not in the page, or the other way round.
@@ -205,7 +219,7 @@ impl Reading for PageReading {
 
     fn ask(
         &self,
-        _node: NodeId,
+        node: NodeId,
         link: &PeerLink,
         own: Option<&RecordPage>,
         mailbox: Mailbox<Result<PageAnswer, NoAnswer>>,
@@ -215,6 +229,7 @@ impl Reading for PageReading {
             have: own.and_then(|own| own.digest),
             leaf_sum: own.and_then(|own| own.leaf_sum).map(Sum),
             omission: self.omission,
+            as_fallback: self.fallbacks.contains(&node),
         };
         link.ask(BasedOn { owners: self.owners, request }, None, |heard| mailbox.send(heard.answer))
     }

@@ -10,7 +10,9 @@
 //! Caveats:
 //! - Each page is consistent by itself, but the scan as a whole is no snapshot. It may miss writes that are
 //!   made while it runs.
-//! - Fallbacks are not asked. So a scan does not find a sloppy write before its hints are delivered.
+//! - Only a sloppy scan of one partition key asks fallbacks, as a get does. A scan of the whole keyspace feeds dumps and copies, so it
+//!   fails instead of returning a part.
+//! - A fallback leaves out no dead rows. If a home replica does, the page is disputed, and is read again with all rows.
 
 use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
@@ -31,7 +33,7 @@ use crate::api::requests::POSITION_CURSOR;
 use crate::api::{LeftOut, ScanEntry, ScanPage, ScanRequest};
 use crate::quorum::omission::{DeadBy, Stride};
 use crate::quorum::page::RecordPage;
-use crate::quorum::read::Plan;
+use crate::quorum::read::{Done, Plan};
 use crate::replica::salvage::Skipped;
 use crate::replica::scan::PageRequest;
 use crate::ring::route::Route;
@@ -133,6 +135,8 @@ struct Progress {
     bytes: usize,
     /// How many partitions were read to their end for this page.
     finished: usize,
+    /// Whether a fallback has answered for any part of the page.
+    sloppy: bool,
 }
 
 /// What the reads of one round trip have in common.
@@ -148,8 +152,9 @@ struct Fetch {
 struct Fetched {
     page: RecordPage,
     skipped: Skipped,
-    /// The other replicas, in the order in which they were asked.
+    /// The other home replicas, in the order in which they were asked.
     others: Nodes,
+    sloppy: bool,
 }
 
 /// Where a scan is after a page of a partition.
@@ -212,10 +217,10 @@ impl Progress {
 
     /// `question` is given unless the scan has ended.
     fn into_page(self, question: Option<u32>) -> ScanPage {
-        let Progress { partition, after, entries, left_out, .. } = self;
+        let Progress { partition, after, entries, left_out, sloppy, .. } = self;
         let cursor =
             |question| Cursor { question, partition: partition.0, after: after.map(Vec::from) }.encode();
-        ScanPage { entries, left_out, cursor: question.map(cursor) }
+        ScanPage { entries, left_out, cursor: question.map(cursor), sloppy }
     }
 }
 
@@ -245,7 +250,7 @@ impl Coordinator {
                 |(partition, after)| self.partition_page(&request, &asked, partition, after, fetch, deadline);
             let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
             while let Some(page) = pages.next().await {
-                let Fetched { page, skipped, others } = match page {
+                let Fetched { page, skipped, others, sloppy } = match page {
                     Err(failure) if Self::may_read_again(&failure) => {
                         // The owners of this partition have changed. The page is read again from the new ones.
                         let at = route.in_partition(progress.partition);
@@ -260,6 +265,7 @@ impl Coordinator {
                     stride.disputed(page.omitted, others, self.clock.mono() >= send_at);
                     break;
                 }
+                progress.sloppy |= sloppy;
                 progress.skip(skipped);
                 let reached = progress.take(&page, &mut rows, now);
                 if reached == Reached::End {
@@ -304,6 +310,7 @@ impl Coordinator {
             entries: Vec::new(),
             left_out: Vec::new(),
             bytes: 0,
+            sloppy: false,
         };
         if !request.cursor.is_empty() {
             let cursor = Cursor::decode(&request.cursor, question)?;
@@ -355,30 +362,38 @@ impl Coordinator {
         };
         let may_omit = route.map.level.brings().omissions && skipped.is_none();
         let omission = if may_omit { stride.omission(by) } else { None };
+        let fallbacks = match request.partition_key {
+            Some(_) => self.fallbacks(&at, request.sloppy),
+            None => Vec::new(),
+        };
         let reading = PageReading {
             request: page,
             owners: at.owners(),
             compares_leaves,
             omission,
             skipped: skipped.clone(),
+            own_hints: fallbacks.contains(&self.me).then(|| self.hints.clone()),
+            fallbacks,
         };
         let (r, repairs) = match route.keyspace.conflicts {
             Conflicts::Lww | Conflicts::Siblings => (request.r, Repairs::AsConfigured),
-            Conflicts::Cas => {
-                majority(&at, "r", request.r, None).map(|_| (Some(Level::Quorum), Repairs::Never))?
-            }
+            Conflicts::Cas => majority(&at, "r", request.r, request.sloppy)
+                .map(|_| (Some(Level::Quorum), Repairs::Never))?,
         };
         // The usual time of a get says nothing about a page.
         let mut plan = Plan { hedge_after: HEDGE_AFTER, ..self.read_plan(&at, r, 0, &[], deadline)? };
         let own = usize::from(plan.candidates.first() == Some(&self.me));
         stride.arrange(&mut plan.candidates[own..]);
         let others = Nodes::from_slice(&plan.candidates[own..]);
-        let merged = self.read_records(plan, reading, repairs).await?.answer;
+        // The fallbacks come last, however the home replicas were arranged.
+        plan.candidates.extend_from_slice(&reading.fallbacks);
+        let Done { answer: merged, sloppy, .. } = self.read_records(plan, reading, repairs).await?;
         let page = match route.keyspace.conflicts {
             Conflicts::Lww | Conflicts::Siblings => merged,
             Conflicts::Cas => self.settle_page(&at, merged, deadline).await?,
         };
-        Ok(Fetched { page, skipped: skipped.map(|noted| noted.lock().clone()).unwrap_or_default(), others })
+        let skipped = skipped.map(|noted| noted.lock().clone()).unwrap_or_default();
+        Ok(Fetched { page, skipped, others, sloppy })
     }
 }
 
@@ -399,6 +414,7 @@ mod tests {
             cursor: Bytes::new(),
             segment: None,
             r: None,
+            sloppy: None,
             timeout: std::time::Duration::from_secs(1),
         }
     }
@@ -426,9 +442,19 @@ mod tests {
         let count = |partition, finished, bytes| {
             let (entries, left_out) = (Vec::new(), Vec::new());
             let (partition, last) = (PartitionId(partition), PartitionId(255));
-            Progress { partition, last, after: None, entries, most: 100, left_out, bytes, finished }
-                .next_reads()
-                .count()
+            Progress {
+                partition,
+                last,
+                after: None,
+                entries,
+                most: 100,
+                left_out,
+                bytes,
+                finished,
+                sloppy: false,
+            }
+            .next_reads()
+            .count()
         };
         assert_eq!(
             [0, 1, 2, 7, 99].map(|finished| count(100, finished, 0)),

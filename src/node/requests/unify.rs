@@ -49,6 +49,8 @@ impl Coordinator {
             compares_leaves: false,
             omission: None,
             skipped: None,
+            fallbacks: Vec::new(),
+            own_hints: None,
         };
         let plan = self.read_plan(route, Some(Level::All), 0, &[], deadline)?;
         // Otherwise the round that settles a key could ask only those replicas that lack its newest version.

@@ -3,6 +3,9 @@
 //! `src/quorum/write.rs` decides whether this node coordinates a write or forwards it, and what follows a failure. The coordinator runs a
 //! put (`src/quorum/put.rs`). A strict `lww` put, the usual kind, makes offers: it either stores a new version, or finds that an earlier
 //! attempt has, and then ends as a [`repeat`](super::repeat). All other writes go to [`unoffered`](super::unoffered).
+//!
+//! In a `siblings` keyspace a write replaces only what its context covers. So for a delete without a context, the node that the client
+//! has asked reads the key first. Otherwise the delete would be acknowledged, and would delete nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +13,10 @@ use std::time::Duration;
 use super::Coordinator;
 use super::cas::needs_cas;
 use super::checked::CheckedWrite;
+use super::context::has_reading_deletes;
 use super::put_news::PutEnd;
 use crate::api::guard::{Permit, Permitted};
-use crate::api::{WriteDone, WriteRequest};
+use crate::api::{GetRequest, Operation, WriteDone, WriteRequest};
 use crate::machine::Machine;
 use crate::quorum::recall;
 use crate::quorum::write::{Arrival, Effect, Event, Write};
@@ -22,6 +26,7 @@ use crate::types::error::Failure;
 use crate::types::ids::RequestId;
 use crate::types::policy::Conflicts;
 use crate::types::time::Mono;
+use crate::version::codec::NO_VERSIONS;
 
 impl Coordinator {
     /// Runs a put or delete. `is_from_client` is false if another node has forwarded it.
@@ -43,6 +48,18 @@ impl Coordinator {
         let mut now = self.clock.mono();
         let deadline = now + request.timeout;
         let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
+        let lacks_context = is_from_client && request.context.is_empty();
+        let mut is_read_sloppy = false;
+        if lacks_context && request.operation == Operation::Delete && has_reading_deletes(&route) {
+            let found = Box::pin(self.run_get(read_before(&request), permit)).await?;
+            request.context = found.context;
+            is_read_sloppy = found.sloppy;
+            now = self.clock.mono();
+        }
+        // The coordinator may run an older release, which knows only the empty form.
+        if request.context == NO_VERSIONS {
+            request.context.clear();
+        }
         match route.keyspace.conflicts {
             Conflicts::Cas => return Box::pin(self.write_cas(request, &route, deadline)).await,
             Conflicts::Lww | Conflicts::Siblings if request.operation.is_plain() => {}
@@ -80,7 +97,10 @@ impl Coordinator {
                 }
                 Effect::Fail(failure) => return Err(*failure),
             };
-            let Err(failure) = result else { return result };
+            let failure = match result {
+                Ok(done) => return Ok(WriteDone { sloppy: done.sloppy || is_read_sloppy, ..done }),
+                Err(failure) => failure,
+            };
             now = self.clock.mono();
             event = Event::Failed {
                 failure: Box::new(failure),
@@ -175,6 +195,18 @@ impl Coordinator {
             idempotency.request_id = Some(self.turns.new_id());
             idempotency.id_span = Some(self.left(deadline));
         }
+    }
+}
+
+/// The get that finds the values which a delete without a context means.
+fn read_before(delete: &WriteRequest) -> GetRequest {
+    GetRequest {
+        keyspace: delete.keyspace.clone(),
+        key: delete.key.clone(),
+        r: None,
+        sloppy: delete.sloppy,
+        session: delete.session.clone(),
+        timeout: delete.timeout,
     }
 }
 

@@ -228,8 +228,11 @@ impl Peers {
                 });
             }
             Asked::Page(fetch, reply) => {
-                let tree = TreeId { partition: fetch.page.partition, keyspace: fetch.page.keyspace };
-                match self.ownership.check_home_of(from, tree) {
+                let checked = match fetch.as_fallback {
+                    true => self.ownership.check_fallback_of(from, fetch.page.tree()),
+                    false => self.ownership.check_home_of(from, fetch.page.tree()),
+                };
+                match checked {
                     Ok(()) => replica.page(from, fetch, reply),
                     Err(refusal) => reply.refuse(refusal),
                 }

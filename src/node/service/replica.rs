@@ -25,6 +25,7 @@ use crate::node::store::job::{Incoming, Job, Origin, Purge};
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
 use crate::quorum::inquiry;
+use crate::quorum::omission::Omitted;
 use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
 use crate::replica::fetch::{self, Have};
@@ -480,7 +481,7 @@ impl Replica {
         tree_of(storage_key).filter(is_home).is_some_and(|tree| !knows(tree))
     }
 
-    /// Reads a page of a partition.
+    /// Reads a page of a partition, or of the hints for it.
     pub fn page(self: &Arc<Self>, from: &Sender, request: FetchPage, reply: Reply<FetchPage>) {
         self.answer_with(from, reply, move |replica, from, storage| {
             replica.read_page(storage, from, &request)
@@ -489,6 +490,11 @@ impl Replica {
 
     fn read_page(&self, storage: &dyn Storage, from: &Sender, fetch: &FetchPage) -> Found<PageAnswer> {
         let request = &fetch.page;
+        if fetch.as_fallback {
+            let page = self.hints.kept_in_range(storage, request);
+            let page = page.map_err(|error| PeerRefusal::storage(error.to_string()))?;
+            return Ok(self.committer.once_all_synced(PageAnswer::Page(page, Omitted::default())));
+        }
         if self.refill.lacks_range(Some((request.partition, request.keyspace))) {
             return Err(refilling());
         }

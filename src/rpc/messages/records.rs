@@ -345,6 +345,8 @@ pub struct FetchPage {
     pub leaf_sum: Option<Sum>,
     /// Which dead rows the page may leave out. It needs level 14.
     pub omission: Option<Omission>,
+    /// Whether the node answers as a fallback, with the hints that it keeps. A release below level 15 refuses that.
+    pub as_fallback: bool,
 }
 
 /// The answer to [`FetchPage`].
@@ -357,6 +359,7 @@ pub enum PageAnswer {
 
 /// Decodes the request for a page of records.
 pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPage, PeerRefusal> {
+    let as_fallback = page.stand_in;
     let have = <[u8; 16]>::try_from(&page.have[..]).ok().map(PageDigest);
     let leaf_sum = page.leaf_sum[..].try_into().ok().map(u128::from_be_bytes).map(Sum);
     let omission = page.omission.map(|proto::Omission { now_ms, epoch, most, reads }| Omission {
@@ -377,7 +380,7 @@ pub fn read_page(keyspace: KeyspaceId, page: proto::FetchPage) -> Result<FetchPa
         reverse: page.reverse,
         items: usize::try_from(page.items).unwrap_or(usize::MAX),
     };
-    Ok(FetchPage { page, have, leaf_sum, omission })
+    Ok(FetchPage { page, have, leaf_sum, omission, as_fallback })
 }
 
 /// Decodes a partition. Whether the cluster map has it is checked later.
@@ -412,7 +415,7 @@ impl PeerRequest for FetchPage {
     fn context(&self) {}
 
     fn into_wire(self) -> proto::Operation {
-        let FetchPage { page: request, have, leaf_sum, omission } = self;
+        let FetchPage { page: request, have, leaf_sum, omission, as_fallback } = self;
         let (from, after) = match request.from {
             Bound::Included(suffix) => (Some(suffix), false),
             Bound::Excluded(suffix) => (Some(suffix), true),
@@ -439,6 +442,7 @@ impl PeerRequest for FetchPage {
                 most,
                 reads,
             }),
+            stand_in: as_fallback,
         };
         on_keyspace(request.keyspace, operation::Kind::Page(page))
     }

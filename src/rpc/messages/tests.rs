@@ -155,20 +155,20 @@ fn requests_about_records_arrive() {
         let found = PageBytes { entries: vec![("k".into(), "R".into())], more: true };
         assert_travels!(
             Page,
-            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission: None },
+            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission: None, as_fallback: true },
             PageAnswer::Page(found.clone(), Omitted::default())
         );
         let by = DeadBy { now: crate::types::time::WallMs(4), epoch: crate::types::ids::MapVersion(5) };
         let omission = Some(Omission { by, most: 6, reads: 7 });
         assert_travels!(
             Page,
-            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission },
+            FetchPage { page: page.clone(), have: None, leaf_sum: None, omission, as_fallback: false },
             PageAnswer::Page(found, Omitted { rows: 6, sum: u128::MAX - 2, is_out_of_reads: true })
         );
         let leaf_sum = Some(crate::antientropy::tree::Sum(u128::MAX - 1));
         assert_travels!(
             Page,
-            FetchPage { page, have: Some(PageDigest([7; 16])), leaf_sum, omission },
+            FetchPage { page, have: Some(PageDigest([7; 16])), leaf_sum, omission, as_fallback: false },
             PageAnswer::Same
         );
     }

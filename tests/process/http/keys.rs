@@ -170,13 +170,15 @@ fn a_context_replaces_only_what_its_client_has_seen() {
     let head = Client::of(node).send("HEAD /v1/siblings/k", &[], "").head();
     assert_eq!(head.headers["content-length"], read(300).body.len().to_string());
     put(nothing, "d");
-    let deletes =
-        json!([{"op": "delete", "key": "k"}, {"op": "delete", "key": "k", "context": both["context"]}]);
+    let deletes = json!([{"op": "delete", "key": "k", "context": nothing}, {"op": "delete", "key": "k", "context": both["context"]}]);
     assert_eq!(
-        statuses(&ask(node, "POST /v1/siblings", &[], &deletes.to_string()).is(207).json()),
-        [400, 204]
+        statuses(&ask(node, "POST /v1/siblings", &[], &deletes.to_string()).is(200).json()),
+        [204, 204]
     );
     assert_eq!(read(200).body, "d");
+    ask(node, "POST /v1/siblings", &[], r#"{"op": "delete", "key": "k"}"#).is(200);
+    read(404);
+    put(nothing, "e");
     ask(node, "DELETE /v1/siblings/k", &[], "").is(204);
     read(404);
 

@@ -351,6 +351,7 @@ impl Observer {
         self.ask(mock.address);
         self.state();
         self.json("top", "");
+        self.json("scan", "* --limit 1");
         self.json("history restore", "");
         self.json("repair", "");
         for verb in ["join", "leave", "remove"] {

@@ -604,14 +604,15 @@ func (*DeleteRequest_WLevel) isDeleteRequest_Acks() {}
 
 // The fields mean the same as in PutResponse.
 type DeleteResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Context       []byte                 `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`
-	W             uint32                 `protobuf:"varint,2,opt,name=w,proto3" json:"w,omitempty"`
-	Acks          uint32                 `protobuf:"varint,3,opt,name=acks,proto3" json:"acks,omitempty"`
-	Sloppy        bool                   `protobuf:"varint,4,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
-	Stamp         uint64                 `protobuf:"varint,5,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	Session       []byte                 `protobuf:"bytes,6,opt,name=session,proto3" json:"session,omitempty"`
-	Clock         *ClockReading          `protobuf:"bytes,7,opt,name=clock,proto3" json:"clock,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Context []byte                 `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`
+	W       uint32                 `protobuf:"varint,2,opt,name=w,proto3" json:"w,omitempty"`
+	Acks    uint32                 `protobuf:"varint,3,opt,name=acks,proto3" json:"acks,omitempty"`
+	// Also true if fallbacks have answered the node's read of the key. A value may then survive the delete.
+	Sloppy        bool          `protobuf:"varint,4,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
+	Stamp         uint64        `protobuf:"varint,5,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	Session       []byte        `protobuf:"bytes,6,opt,name=session,proto3" json:"session,omitempty"`
+	Clock         *ClockReading `protobuf:"bytes,7,opt,name=clock,proto3" json:"clock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1477,13 +1478,14 @@ type GetResponse struct {
 	// In an lww or cas keyspace one value. In a siblings keyspace all concurrent values. Empty if the key was not
 	// found.
 	Siblings []*Sibling `protobuf:"bytes,2,rep,name=siblings,proto3" json:"siblings,omitempty"`
-	// Covers all these values, and tombstones. It can be set when nothing was found.
+	// Covers all these values, and tombstones. It can be set when nothing was found. In a siblings keyspace, the four bytes
+	// "none" are the context that covers nothing. So a delete with it spares the values that were written since the get.
 	Context []byte `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
 	// Answers that were asked for.
 	R uint32 `protobuf:"varint,4,opt,name=r,proto3" json:"r,omitempty"`
 	// Replicas that answered.
 	Replies uint32 `protobuf:"varint,5,opt,name=replies,proto3" json:"replies,omitempty"`
-	// Whether fallbacks are among them.
+	// Whether fallbacks are among them. The key may then have newer values, even if none was found.
 	Sloppy bool `protobuf:"varint,6,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
 	// As in PutResponse.
 	Session []byte `protobuf:"bytes,7,opt,name=session,proto3" json:"session,omitempty"`
@@ -1608,7 +1610,9 @@ type ScanRequest struct {
 	TimeoutMs uint64 `protobuf:"varint,11,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	// Go on behind damaged data of which the answering node has the only replica, and name it in `left_out`. Only without a
 	// partition key. Without this, the scan fails there.
-	SkipDamaged   bool `protobuf:"varint,12,opt,name=skip_damaged,json=skipDamaged,proto3" json:"skip_damaged,omitempty"`
+	SkipDamaged bool `protobuf:"varint,12,opt,name=skip_damaged,json=skipDamaged,proto3" json:"skip_damaged,omitempty"`
+	// As in GetRequest. It can be true only with a partition key: a scan of the whole keyspace never asks fallbacks.
+	Sloppy        *bool `protobuf:"varint,13,opt,name=sloppy,proto3,oneof" json:"sloppy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1734,6 +1738,13 @@ func (x *ScanRequest) GetTimeoutMs() uint64 {
 func (x *ScanRequest) GetSkipDamaged() bool {
 	if x != nil {
 		return x.SkipDamaged
+	}
+	return false
+}
+
+func (x *ScanRequest) GetSloppy() bool {
+	if x != nil && x.Sloppy != nil {
+		return *x.Sloppy
 	}
 	return false
 }
@@ -1889,8 +1900,10 @@ type ScanResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Entries []*ScanEntry           `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Where the scan continues after this page. Empty on the last page.
-	Cursor        []byte     `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	LeftOut       []*LeftOut `protobuf:"bytes,3,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	Cursor  []byte     `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	LeftOut []*LeftOut `protobuf:"bytes,3,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	// Whether fallbacks have answered in place of home replicas. The page may then lack rows, or have old values.
+	Sloppy        bool `protobuf:"varint,4,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1944,6 +1957,13 @@ func (x *ScanResponse) GetLeftOut() []*LeftOut {
 		return x.LeftOut
 	}
 	return nil
+}
+
+func (x *ScanResponse) GetSloppy() bool {
+	if x != nil {
+		return x.Sloppy
+	}
+	return false
 }
 
 // One request of a batch.
@@ -3640,7 +3660,7 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\areplies\x18\x05 \x01(\rR\areplies\x12\x16\n" +
 	"\x06sloppy\x18\x06 \x01(\bR\x06sloppy\x12\x18\n" +
 	"\asession\x18\a \x01(\fR\asession\x12'\n" +
-	"\x0ftombstone_stamp\x18\b \x01(\x04R\x0etombstoneStamp\"\xcd\x02\n" +
+	"\x0ftombstone_stamp\x18\b \x01(\x04R\x0etombstoneStamp\"\xf5\x02\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x16\n" +
@@ -3655,8 +3675,10 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	" \x01(\x0e2\x10.quoral.v1.LevelH\x00R\x06rLevel\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\v \x01(\x04R\ttimeoutMs\x12!\n" +
-	"\fskip_damaged\x18\f \x01(\bR\vskipDamagedB\t\n" +
-	"\aanswers\"M\n" +
+	"\fskip_damaged\x18\f \x01(\bR\vskipDamaged\x12\x1b\n" +
+	"\x06sloppy\x18\r \x01(\bH\x01R\x06sloppy\x88\x01\x01B\t\n" +
+	"\aanswersB\t\n" +
+	"\a_sloppy\"M\n" +
 	"\aLeftOut\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
@@ -3665,11 +3687,12 @@ const file_quoral_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04sort\x18\x02 \x01(\fR\x04sort\x12.\n" +
 	"\bsiblings\x18\x03 \x03(\v2\x12.quoral.v1.SiblingR\bsiblings\x12\x18\n" +
-	"\acontext\x18\x04 \x01(\fR\acontext\"\x85\x01\n" +
+	"\acontext\x18\x04 \x01(\fR\acontext\"\x9d\x01\n" +
 	"\fScanResponse\x12.\n" +
 	"\aentries\x18\x01 \x03(\v2\x14.quoral.v1.ScanEntryR\aentries\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12-\n" +
-	"\bleft_out\x18\x03 \x03(\v2\x12.quoral.v1.LeftOutR\aleftOut\"\xe9\x02\n" +
+	"\bleft_out\x18\x03 \x03(\v2\x12.quoral.v1.LeftOutR\aleftOut\x12\x16\n" +
+	"\x06sloppy\x18\x04 \x01(\bR\x06sloppy\"\xe9\x02\n" +
 	"\tBatchItem\x12)\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.quoral.v1.PutRequestH\x00R\x03put\x12)\n" +
 	"\x03get\x18\x02 \x01(\v2\x15.quoral.v1.GetRequestH\x00R\x03get\x122\n" +

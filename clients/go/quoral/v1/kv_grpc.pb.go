@@ -46,7 +46,8 @@ type KvClient interface {
 	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Reads a key. Returns all its concurrent values, and a context that covers them.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*GetResponse, error)
-	// Deletes a key by writing a tombstone.
+	// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
+	// context, the node reads the key first, and deletes the values that it finds.
 	Delete(ctx context.Context, in *DeleteRequest, opts ...grpc.CallOption) (*DeleteResponse, error)
 	// Reads a range of sort keys of one partition key, or the whole keyspace, page by page.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanResponse], error)
@@ -254,7 +255,8 @@ type KvServer interface {
 	Put(context.Context, *PutRequest) (*PutResponse, error)
 	// Reads a key. Returns all its concurrent values, and a context that covers them.
 	Get(context.Context, *GetRequest) (*GetResponse, error)
-	// Deletes a key by writing a tombstone.
+	// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
+	// context, the node reads the key first, and deletes the values that it finds.
 	Delete(context.Context, *DeleteRequest) (*DeleteResponse, error)
 	// Reads a range of sort keys of one partition key, or the whole keyspace, page by page.
 	Scan(*ScanRequest, grpc.ServerStreamingServer[ScanResponse]) error

@@ -60,6 +60,7 @@ fn all_records(table: &KnownTable) -> ScanRequest {
         cursor: Bytes::new(),
         segment: None,
         r: None,
+        sloppy: None,
         timeout: TIMEOUT_DEFAULT,
     }
 }

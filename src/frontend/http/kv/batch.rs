@@ -1,6 +1,6 @@
 //! `POST` to a keyspace: a batch. Its items are the rows of `dump`, which may also have the fields `op` and `context`.
 //!
-//! As in gRPC, a bad row fails alone, and nothing is read before a write. So the rows that `dump` has written for the siblings of
+//! As in gRPC, a bad row fails alone, and nothing is read before a put. So the rows that `dump` has written for the siblings of
 //! one key become siblings again.
 
 use std::sync::Arc;
@@ -120,6 +120,7 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
     if request.operation == Operation::Delete
         && context.is_none()
         && call.conflicts() == Some(Conflicts::Siblings)
+        && !call.node.guard().map().level.brings().reading_deletes
     {
         // A caller without rights must not learn that the keyspace exists.
         call.node.guard().permit_again(&call.caller, request)?;

@@ -9,6 +9,7 @@ use crate::text::rows::parse_base64;
 use crate::types::error::Invalid;
 use crate::types::hash;
 use crate::types::ids::RequestId;
+use crate::version::codec::NO_VERSIONS;
 
 pub const CONTEXT: HeaderName = HeaderName::from_static("quoral-context");
 pub const EXPIRES_AT: HeaderName = HeaderName::from_static("quoral-expires-at-ms");
@@ -18,7 +19,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The context that covers no version. It can't be empty, because curl and many proxies drop an empty header. The write would
 /// then replace versions that its client has not seen.
-const NO_VERSIONS: &str = "none";
+const NONE: &str = "none";
 
 /// The text of a header that may be there only once.
 pub fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Invalid> {
@@ -43,11 +44,15 @@ pub fn refuse_those_of_one_key(headers: &HeaderMap, request: &str) -> Result<(),
 }
 
 pub fn context_text(context: &[u8]) -> String {
-    if context.is_empty() { NO_VERSIONS.into() } else { BASE64.encode(context) }
+    if context.is_empty() || context == NO_VERSIONS { NONE.into() } else { BASE64.encode(context) }
 }
 
 pub fn parse_context(text: &str) -> Result<Bytes, Invalid> {
-    if text == NO_VERSIONS { Ok(Bytes::new()) } else { parse_base64("context", text).map(Bytes::from) }
+    if text == NONE {
+        Ok(Bytes::from_static(NO_VERSIONS))
+    } else {
+        parse_base64("context", text).map(Bytes::from)
+    }
 }
 
 /// A request id that is the same for the same text, on all nodes and in all releases.

@@ -32,6 +32,10 @@ pub async fn get(call: HttpCall, in_path: &str) -> Result<Response, Problem> {
     let about = ([(CONTEXT, context_text(&done.context))], done.sloppy.then_some([(SLOPPY, "true")]));
     let live = match &done.siblings[..] {
         [live] => live,
+        [] if done.sloppy => {
+            let why = "no value was found, but too few home replicas have answered (sloppy quorum), so the key may have one";
+            return Ok((about, Problem::new(StatusCode::NOT_FOUND, why)).into_response());
+        }
         [] => return Ok((about, no_value()).into_response()),
         _ => {
             let all =
@@ -89,8 +93,9 @@ pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Respons
         return Err(not_a_condition());
     }
     let _admitted = call.admit(None)?;
+    let mut is_read_sloppy = false;
     if reads_first {
-        request = Box::pin(with_stored_context(&call, request)).await?;
+        (request, is_read_sloppy) = Box::pin(with_stored_context(&call, request)).await?;
     }
     let done = call.node.write(&call.caller, request).await?;
     if let Some(refused) = done.conditional.filter(|outcome| !outcome.applied) {
@@ -102,15 +107,16 @@ pub async fn write(call: HttpCall, key: Key, payload: Payload) -> Result<Respons
         Payload::Value(value) => Some([(header::ETAG, etag::of(conflicts, Stamp(done.stamp), &value))]),
         Payload::Tombstone => None,
     };
-    let sloppy = done.sloppy.then_some([(SLOPPY, "true")]);
+    let sloppy = (done.sloppy || is_read_sloppy).then_some([(SLOPPY, "true")]);
     Ok((tag, [(CONTEXT, context_text(&done.context))], sloppy, StatusCode::NO_CONTENT).into_response())
 }
 
-/// Makes a write replace the versions that are there now. The read and the write share one timeout.
+/// Makes a write replace the versions that are there now. The read and the write share one timeout. Also returns whether
+/// fallbacks have answered the read.
 async fn with_stored_context(
     call: &HttpCall,
     write: Valid<WriteRequest>,
-) -> Result<Valid<WriteRequest>, Failure> {
+) -> Result<(Valid<WriteRequest>, bool), Failure> {
     // A refusal of the read would tell a caller without rights that the keyspace exists.
     call.node.guard().permit_again(&call.caller, write.clone())?;
     let began = Instant::now();
@@ -122,8 +128,8 @@ async fn with_stored_context(
         failure
     })?;
     let timeout = write.timeout.saturating_sub(began.elapsed());
-    Ok(WriteRequest { context: found.context, timeout, ..write.into_inner() }
-        .validate(call.node.value_limit())?)
+    let write = WriteRequest { context: found.context, timeout, ..write.into_inner() };
+    Ok((write.validate(call.node.value_limit())?, found.sloppy))
 }
 
 pub fn no_value() -> Problem {

@@ -2,13 +2,14 @@
 
 use std::num::NonZeroU64;
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
 use super::answer;
 use super::call::{HttpCall, base64_in_url};
+use super::headers::SLOPPY;
 use super::json::Json;
 use crate::api::index::QueryRequest;
 use crate::api::{ScanEntry, ScanRequest};
@@ -18,8 +19,10 @@ use crate::quorum::query::Row;
 use crate::types::error::Invalid;
 use crate::version::entries::Filter;
 
-pub const PARAMETERS: &[&str] =
-    &["index", "eq", "key", "prefix", "start", "end", "reverse", "limit", "cursor", "b64", "r", "timeout"];
+pub const PARAMETERS: &[&str] = &[
+    "index", "eq", "key", "prefix", "start", "end", "reverse", "limit", "cursor", "b64", "r", "sloppy",
+    "timeout",
+];
 
 pub async fn page(call: HttpCall) -> Result<Response, Problem> {
     if let Some(index) = call.query.text("index")? {
@@ -41,6 +44,7 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
         cursor: base64_in_url("cursor", &call.query.bytes("cursor").unwrap_or_default())?,
         segment: None,
         r: call.level("r")?,
+        sloppy: call.query.flag("sloppy")?,
         timeout: call.timeout()?,
     };
     let request = request.validate()?;
@@ -51,11 +55,15 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
         |entry: &ScanEntry| entry.bytes() + entry.key.bytes() * entry.siblings.len().saturating_sub(1);
     let found = page.entries.iter().map(bytes).sum();
     let held = hold(&*call.node, Some(&admitted), found)?;
-    let answer = answer::json(&*call.node, found, held, |json| {
+    let sloppy = page.sloppy.then_some([(SLOPPY, "true")]);
+    let answer = answer::json(&*call.node, found, held, move |json| {
         json.raw(r#""rows":"#).rows(page.entries.into_iter().map(|entry| (entry.key, entry.siblings)));
         add_cursor(json, page.cursor);
+        if page.sloppy {
+            json.raw(r#","sloppy":true"#);
+        }
     });
-    Ok(answer.await?)
+    Ok((sloppy, answer.await?).into_response())
 }
 
 /// It needs no escapes in a URL.
@@ -66,6 +74,9 @@ fn add_cursor(json: &mut Json, cursor: Option<Bytes>) {
 }
 
 async fn query(call: &HttpCall, index: &str) -> Result<Response, Problem> {
+    if call.query.flag("sloppy")? == Some(true) {
+        return Err(Invalid::new("sloppy", "is not for an index, because fallbacks have none").into());
+    }
     let term = |name| call.query.text(name).map(|text| text.map(str::to_owned));
     let request = QueryRequest {
         keyspace: call.keyspace.clone(),

@@ -60,7 +60,13 @@ impl Coordinator {
             node: *node,
             request: BasedOn {
                 owners: route.owners(),
-                request: FetchPage { page: request.clone(), have: None, leaf_sum: None, omission: None },
+                request: FetchPage {
+                    page: request.clone(),
+                    have: None,
+                    leaf_sum: None,
+                    omission: None,
+                    as_fallback: false,
+                },
             },
             is_patient: cursor.relies_on_scan(*node),
         };

@@ -271,7 +271,7 @@ class GetResponse(_message.Message):
     def __init__(self, found: bool = ..., siblings: _Optional[_Iterable[_Union[Sibling, _Mapping]]] = ..., context: _Optional[bytes] = ..., r: _Optional[int] = ..., replies: _Optional[int] = ..., sloppy: bool = ..., session: _Optional[bytes] = ..., tombstone_stamp: _Optional[int] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
-    __slots__ = ("keyspace", "key", "prefix", "start", "end", "limit", "reverse", "cursor", "r", "r_level", "timeout_ms", "skip_damaged")
+    __slots__ = ("keyspace", "key", "prefix", "start", "end", "limit", "reverse", "cursor", "r", "r_level", "timeout_ms", "skip_damaged", "sloppy")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -284,6 +284,7 @@ class ScanRequest(_message.Message):
     R_LEVEL_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     SKIP_DAMAGED_FIELD_NUMBER: _ClassVar[int]
+    SLOPPY_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
     prefix: bytes
@@ -296,7 +297,8 @@ class ScanRequest(_message.Message):
     r_level: Level
     timeout_ms: int
     skip_damaged: bool
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., limit: _Optional[int] = ..., reverse: bool = ..., cursor: _Optional[bytes] = ..., r: _Optional[int] = ..., r_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., skip_damaged: bool = ...) -> None: ...
+    sloppy: bool
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., limit: _Optional[int] = ..., reverse: bool = ..., cursor: _Optional[bytes] = ..., r: _Optional[int] = ..., r_level: _Optional[_Union[Level, str]] = ..., timeout_ms: _Optional[int] = ..., skip_damaged: bool = ..., sloppy: bool = ...) -> None: ...
 
 class LeftOut(_message.Message):
     __slots__ = ("partition", "key", "sort")
@@ -321,14 +323,16 @@ class ScanEntry(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., siblings: _Optional[_Iterable[_Union[Sibling, _Mapping]]] = ..., context: _Optional[bytes] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
-    __slots__ = ("entries", "cursor", "left_out")
+    __slots__ = ("entries", "cursor", "left_out", "sloppy")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
+    SLOPPY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[ScanEntry]
     cursor: bytes
     left_out: _containers.RepeatedCompositeFieldContainer[LeftOut]
-    def __init__(self, entries: _Optional[_Iterable[_Union[ScanEntry, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., left_out: _Optional[_Iterable[_Union[LeftOut, _Mapping]]] = ...) -> None: ...
+    sloppy: bool
+    def __init__(self, entries: _Optional[_Iterable[_Union[ScanEntry, _Mapping]]] = ..., cursor: _Optional[bytes] = ..., left_out: _Optional[_Iterable[_Union[LeftOut, _Mapping]]] = ..., sloppy: bool = ...) -> None: ...
 
 class BatchItem(_message.Message):
     __slots__ = ("put", "get", "delete", "put_if", "delete_if", "add", "touch")

@@ -110,7 +110,8 @@ class KvServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Delete(self, request, context):
-        """Deletes a key by writing a tombstone.
+        """Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
+        context, the node reads the key first, and deletes the values that it finds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
