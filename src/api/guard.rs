@@ -4,6 +4,7 @@
 //! file makes them, so a new call or front end can't forget the check. Each refusal goes to the audit log.
 
 mod history;
+mod refusals;
 
 use std::fmt::Display;
 use std::ops::Deref;
@@ -226,19 +227,6 @@ impl Guard {
         identify(&map.access, self.mode, caller, || (self.now)().believed)
     }
 
-    /// Logs a login that has failed, and makes the error for the caller.
-    pub fn refuse_login(&self, caller: &Caller, why: &NoLogin) -> Failure {
-        self.audit.refuse(caller.address, event(Identity::Anonymous, caller, "login"), why.to_string());
-        if matches!(why, NoLogin::UnknownToken | NoLogin::UnknownUser(_) | NoLogin::UnknownAccessKey)
-            && (self.may_be_behind)()
-        {
-            // A client does not repeat a refused login, but after this error it asks another node.
-            let state = "starting or cut off, and does not know this login: it is new, revoked or wrong";
-            return Failure::early(Cause::NotServing(state.into()));
-        }
-        Failure::early(Cause::NoLogin(why.to_string()))
-    }
-
     /// Who the caller of a request is by `map`.
     pub fn login<'a>(&self, map: &'a ClusterMap, caller: &Caller) -> Result<Identity<'a>, Failure> {
         let who = self.identify(map, caller).map_err(|why| self.refuse_login(caller, &why))?;
@@ -267,13 +255,6 @@ impl Guard {
                 () = tokio::time::sleep(EXPIRY_TICK), if expires => {}
             }
         }
-    }
-
-    fn deny(&self, caller: &Caller, event: Event, lacks: &str) -> Failure {
-        let why =
-            format!("user {:?} lacks the right {lacks}; `quoral whoami` shows the user's rights", event.who);
-        self.audit.refuse(caller.address, event, format!("lacks the right {lacks}"));
-        Failure::early(Cause::Denied(why))
     }
 
     fn check(
@@ -355,7 +336,7 @@ impl Guard {
         known
             .filter(|known| *known == id)
             .map(AsBackup)
-            .ok_or_else(|| Failure::early(Cause::UnknownKeyspace(keyspace.into())))
+            .ok_or_else(|| self.unless_behind(Failure::early(Cause::UnknownKeyspace(keyspace.into()))))
     }
 
     /// A backup that catches up reads like a watch of each keyspace. It also delays transactions, so it needs `monitor` too. There is

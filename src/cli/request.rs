@@ -84,7 +84,9 @@ pub fn show_key(key: &Key) -> String {
 
 /// Warns that an answer about `subject` came from a sloppy quorum, and says what follows from that.
 pub fn note_sloppy(subject: &str, consequence: &str) {
-    output::note(format!("quoral: {subject}: too few home replicas have answered (sloppy quorum), so {consequence}"));
+    output::note(format!(
+        "quoral: {subject}: too few home replicas have answered (sloppy quorum), so {consequence}"
+    ));
 }
 
 /// Fails for a policy of a newer release, because the right way to write there is unknown.
@@ -108,9 +110,12 @@ pub async fn keyspaces(client: &Client) -> Result<proto::ListKeyspacesResponse, 
 
 /// Finds a keyspace by its name. Returns an error if it does not exist. `right` is the one that the command needs there.
 pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto::KeyspaceInfo, CliError> {
-    let list = keyspaces(client).await?;
-    if let Some(info) = list.keyspaces.into_iter().find(|info| info.name == name) {
+    let find = |list: proto::ListKeyspacesResponse| list.keyspaces.into_iter().find(|info| info.name == name);
+    if let Some(info) = find(keyspaces(client).await?) {
         return Ok(info);
+    }
+    if exists_unlisted(client, name).await? {
+        return find(keyspaces(client).await?).ok_or_else(|| not_listed_yet(name));
     }
     // A node lists only the keyspaces on which the caller has a right. Older nodes have no users, and list all.
     let user = who_am_i(client).await.ok().and_then(|answer| answer.user).unwrap_or_default();
@@ -123,6 +128,24 @@ pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto:
     let text =
         format!("user {user:?} lacks the right `{right}` on keyspace {name:?}, or there is no such keyspace");
     Err(CliError::new(Exit::Denied, text))
+}
+
+/// Whether a keyspace exists that a node has not listed. A node lists what its own cluster map has, but it refuses a get only after it has
+/// compared that map with a majority. Fails if no node can tell.
+pub async fn exists_unlisted(client: &Client, name: &str) -> Result<bool, CliError> {
+    let timeout_ms = millis(client.timeout());
+    let probe =
+        proto::GetRequest { keyspace: name.into(), key: "?".into(), timeout_ms, ..Default::default() };
+    match get(client, probe).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.exit == Exit::Unavailable => Err(error),
+        Err(_) => Ok(false),
+    }
+}
+
+/// The error for a keyspace that exists, but that the node does not list.
+pub fn not_listed_yet(name: &str) -> CliError {
+    CliError::new(Exit::Unavailable, format!("the node does not list the keyspace {name:?} yet; try again"))
 }
 
 /// Changes the exit code of an error to 3 if the keyspace, user or token that a command is about does not exist.

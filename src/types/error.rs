@@ -218,6 +218,14 @@ impl Failure {
         }
     }
 
+    /// Replaces a refusal that may come from an old cluster map by an error after which clients try again. `state` is that of the node.
+    pub fn by_old_map(&self, state: &str) -> Failure {
+        let problem = self.problem();
+        Failure::early(Cause::NotServing(format!(
+            "{state}, so its cluster map may be too old to say \"{problem}\""
+        )))
+    }
+
     /// The description of the problem, without what it means for the request.
     pub fn problem(&self) -> String {
         let problem = self.text.clone().unwrap_or_else(|| self.usual_text());

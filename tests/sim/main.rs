@@ -30,6 +30,7 @@ mod fallbacks;
 mod feed;
 mod founding;
 mod full_disks;
+mod guesses;
 mod hints;
 mod history;
 mod idle;

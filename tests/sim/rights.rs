@@ -15,7 +15,7 @@ use quoral::storage::schema;
 use quoral::types::ids::TokenId;
 use quoral::types::time::WallMs;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Streaming};
@@ -127,7 +127,8 @@ async fn work_and_revoke() {
         assert_eq!(put(node, SHOP, "eu/revoked").await, Code::Unauthenticated);
     }
     assert_eq!([cut_off.put("eu/cut-off").await, get("n3", "eu/cut-off").await], [Code::Ok; 2]);
-    assert_eq!(cut_off.put("us/cut-off").await, Code::PermissionDenied);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(cut_off.put("us/cut-off").await, Code::Unavailable, "n3 can't rule out a new right");
 
     turmoil::repair("n3", "n1");
     turmoil::repair("n3", "n2");

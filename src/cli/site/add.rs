@@ -7,6 +7,7 @@ use clap::Args;
 use super::end::{ClusterEnd, SiteArgs};
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, Exit, Op, note};
+use crate::cli::request::{exists_unlisted, not_listed_yet};
 use crate::feed::linking::{SiteView, check_link, check_new_link, check_pair, link_to, unshared};
 use crate::mirror::end::End as _;
 use crate::mirror::survey::Survey;
@@ -140,6 +141,9 @@ impl AddArgs {
         let here = ClusterEnd::here(global)?;
         let ours = here.survey().await?;
         let info = ours.keyspace(keyspace);
+        if info.is_none() && exists_unlisted(&global.client()?, keyspace).await? {
+            return Err(not_listed_yet(keyspace));
+        }
         let info = info.ok_or_else(|| {
             CliError::new(Exit::NotFound, format!("keyspace: there is no keyspace {keyspace:?}"))
         })?;

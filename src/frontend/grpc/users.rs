@@ -176,7 +176,14 @@ impl<H: ClusterHandler> Users for UsersService<H> {
             map.access.users.iter().map(one).collect()
         } else {
             check_user_name(&name).map_err(convert::invalid)?;
-            vec![known_user(&map, &name).ok_or_else(|| status_of(UserError::UnknownUser(name)))?]
+            match known_user(&map, &name) {
+                Some(user) => vec![user],
+                None if (self.0.guard().may_be_behind)() => {
+                    let why = "this node is starting or cut off, and does not know this user";
+                    return Err(convert::refusal(Code::Unavailable, why.to_string()));
+                }
+                None => return Err(status_of(UserError::UnknownUser(name))),
+            }
         };
         Ok(Response::new(proto::ListUsersResponse { users }))
     }

@@ -57,7 +57,13 @@ pub async fn in_use(scope: &Scope) -> Result<Vec<Scope>, Failure> {
     let all = (0..scope.server.databases.len()).map(|database| Scope { database, ..scope.clone() });
     let Some(creator) = &scope.server.creator else { return Ok(all.collect()) };
     creator.catch_up(&scope.caller).await?;
-    Ok(all.filter(has_keyspace).collect())
+    let known: Vec<Scope> = all.filter(has_keyspace).collect();
+    if known.len() < scope.server.databases.len() && (scope.server.node.guard().may_be_behind)() {
+        return Err(Failure::early(Cause::NotServing(
+            "starting or cut off, and may not know all databases".into(),
+        )));
+    }
+    Ok(known)
 }
 
 /// Logs a warning for each database without a `cas` keyspace. Otherwise only clients would see the mistake.

@@ -26,7 +26,7 @@ use crate::rpc::messages::{PeerRefusal, Reason};
 use crate::storage::{Batch, schema};
 use crate::types::error::{Applied, Cause, Failure, Invalid, Refusal};
 use crate::types::ids::{MapVersion, NodeId};
-use crate::types::limits::RETRY_DELAY;
+use crate::types::limits::{RETRY_DELAY, TIMEOUT_DEFAULT};
 use crate::types::policy::Keyspace;
 
 /// How long the proposer waits for each answer of a voter.
@@ -143,6 +143,12 @@ impl Maps {
         let body = schema::open(&key, &value).map_err(|d| damaged(d.to_string()))?;
         let stored = Acceptor::decode(body).map_err(|bad| damaged(bad.to_string()))?;
         Ok(if stored.version() == asked { stored } else { Acceptor::new(asked) })
+    }
+
+    /// Must come before a change that is refused, or found needless, without a vote. An old map must not judge that.
+    pub async fn catch_up(&self, links: &Links) -> Result<Arc<ClusterMap>, Failure> {
+        let decided = self.decided(links, TIMEOUT_DEFAULT).await;
+        decided.ok_or_else(|| unreachable(Applied::No, self.current().voters().count(), self, links))
     }
 
     /// Creates, changes or drops a keyspace. To do that, it proposes new maps until one with the change is

@@ -12,6 +12,7 @@
 //! - [`gossip`] runs the gossip protocol (`src/gossip/membership.rs`). `speaker.rs` finds out the address
 //!   under which this node gossips.
 //! - [`upgrades`] raises the level of the cluster when all nodes run a newer release.
+//! - [`absence`] keeps an old map from telling a client that a keyspace does not exist.
 //! - [`ownership`] decides whether this node may answer a request of another node about a key.
 //!
 //! Caveat: for a short time after a change, some nodes have the new map and others the old one. Each request
@@ -30,6 +31,7 @@
 //! The level rises in the same way, when `src/ring/upgrade.rs` finds all nodes ready. Each node then notes in its data directory that
 //! older releases can't read it, before it stores the map.
 
+pub mod absence;
 pub mod backups;
 pub mod decrees;
 pub mod founding;

@@ -34,7 +34,7 @@ impl History {
     ) -> Result<RestoreView, RestoreError> {
         let Consensus { maps, links, .. } = &*self.consensus;
         let running = |map: &ClusterMap| RestoreView::of(map, map.restore_like(request)?);
-        let map = maps.newest(links).await;
+        let map = maps.catch_up(links).await?;
         if let Some(view) = running(&map) {
             return Ok(view);
         }

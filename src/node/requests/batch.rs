@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use super::Coordinator;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
 use crate::api::guard::{Permit, Permitted};
+use crate::node::cluster::absence::rests_on_map;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_WIDTH};
 use crate::types::time::Mono;
@@ -78,7 +79,14 @@ impl Coordinator {
         run_chains(chains, BATCH_WIDTH, run, &mut outcomes).await;
         // If an item has no outcome, its task has panicked. It is not known what the item did.
         let lost = || Failure { applied: Applied::Maybe, ..Failure::early(Cause::TooFewAcks) };
-        outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|| Err(lost()))).collect()
+        let mut outcomes: Vec<_> =
+            outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|| Err(lost()))).collect();
+        let failures = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
+        let refusals: Vec<_> = failures.filter(|failure| rests_on_map(failure)).collect();
+        if !refusals.is_empty() {
+            self.maps.confirm_all(&self.links, self.left(deadline), refusals).await;
+        }
+        outcomes
     }
 
     async fn run_item(

@@ -163,6 +163,13 @@ impl Coordinator {
 }
 
 impl Tracked<'_> {
+    /// Passes on the failure of a client's request, unless it may be the fault of an old cluster map.
+    pub async fn confirm(&self, failure: Failure) -> Failure {
+        let Source::Client { demand, .. } = &self.source else { return failure };
+        let node = self.coordinator;
+        node.maps.confirm(&node.links, node.left(self.began + demand.timeout), failure).await
+    }
+
     /// Counts the request with this result. Returns the time of its end.
     pub fn finish<T>(mut self, result: &Result<T, Failure>) -> Mono {
         let now = self.coordinator.clock.mono();

@@ -88,7 +88,10 @@ pub(super) async fn serve<T>(
     work: Pin<&mut impl Future<Output = Result<T, Failure>>>,
 ) -> Served<T> {
     let result = match admitted {
-        Ok(_admitted) => tracked.trace.follow(work).await,
+        Ok(_admitted) => match tracked.trace.follow(work).await {
+            Ok(done) => Ok(done),
+            Err(failure) => Err(Box::pin(tracked.confirm(failure)).await),
+        },
         Err(failure) => Err(failure),
     };
     let began = tracked.began;

@@ -32,7 +32,7 @@ impl NodeService {
             return Ok(FoundLog { id, log: log.clone(), map: map.clone() });
         }
         self.guard.know_table(&map, caller, "history", keyspace)?;
-        Err(why_not(&map, keyspace))
+        self.maps.confirmed(&self.coordinator.links, Err(why_not(&map, keyspace))).await
     }
 }
 

@@ -31,7 +31,7 @@ use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Contact;
-use crate::ring::keyspaces::{Edit, KeyspaceChange};
+use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
 use crate::ring::served::Working;
@@ -445,7 +445,7 @@ impl ClusterHandler for NodeService {
         let map = self.maps.current();
         // This only checks that the node serves. The repair itself is no request in progress.
         drop(self.coordinator.admission.admit(0)?);
-        let selection = selection(&map, &request)?;
+        let selection = selection(&map, &request).map_err(|refusal| self.guard.unless_behind(refusal))?;
         by.begin(request.keyspace.as_deref(), None).finish(&Ok::<_, Failure>(()));
         let (send, receive) = mpsc::channel(1);
         let repair = ClusterRepair {
@@ -493,8 +493,13 @@ impl ClusterHandler for NodeService {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
+            let mut edit = Edit::new(change.clone(), if_version);
+            let by_own_map = edit.next(&self.maps.current());
+            if let Ok(Next::Done(..)) | Err(KeyspaceError::Unknown(_) | KeyspaceError::Index(_)) = by_own_map
+            {
+                self.maps.catch_up(&self.coordinator.links).await.map_err(ChangeKeyspaceError::Failed)?;
+            }
             self.drain_before(&change).await;
-            let edit = Edit::new(change, if_version);
             let changed = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
             changed.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
@@ -549,7 +554,8 @@ impl ClusterHandler for NodeService {
         };
         let (ExplainRequest { keyspace, key }, permit) = request.into_parts();
         audited(entry, async move {
-            let route = self.coordinator.route(permit, &keyspace, key.partition_key())?;
+            let route = self.coordinator.route(permit, &keyspace, key.partition_key());
+            let route = self.maps.confirmed(&self.coordinator.links, route).await?;
             let map = route.map.clone();
             let list = preference_list(&map, &route.keyspace, route.partition);
             let key = StoredKey::new(route.partition, route.keyspace.id, key);

@@ -85,8 +85,7 @@ impl NodeService {
     async fn decide(&self, edit: &UserEdit) -> Result<(), ChangeUserError> {
         let _admitted = self.coordinator.admission.admit(0)?;
         let links = &self.coordinator.links;
-        // A change is refused, or found needless, without a vote. That must not be judged by an old map.
-        self.maps.newest(links).await;
+        self.maps.catch_up(links).await?;
         let next = |map: &ClusterMap, is_in_doubt| {
             let access = edit.applied(map, is_in_doubt)?;
             Ok((access != *map.access).then(|| self.with_access(map, access)).transpose()?)

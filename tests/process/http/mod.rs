@@ -2,6 +2,7 @@
 
 mod connections;
 mod failures;
+mod guesses;
 mod history;
 mod keys;
 mod transactions;

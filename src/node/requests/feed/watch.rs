@@ -128,7 +128,7 @@ impl Watch {
                 "cut off, and may not know the feed of this cursor".into(),
             )));
         }
-        let (route, subject) = found?;
+        let (route, subject) = node.maps.confirmed(&node.links, found).await?;
         let prefix = request.partition_key.as_deref().map(schema::partition_key_prefix);
         let scope = Scope {
             only: prefix.map(|prefix| FeedKey { partition: route.partition, suffix: prefix.into() }),
