@@ -24,6 +24,8 @@ type settings struct {
 	condition                   *quoralv1.Precondition
 	conditions                  int
 	keepTTL, reverse, fromStart bool
+	// isStrict keeps a scan from asking fallbacks.
+	isStrict bool
 
 	// Only for indexes.
 	key                     string

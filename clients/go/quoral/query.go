@@ -59,8 +59,8 @@ func (k *Keyspace) QueryPages(ctx context.Context, index string, options ...Opti
 	return func(yield func(QueryPage, error) bool) {
 		pages, err := k.queryPages(index, options)
 		for err == nil && pages.wanted > 0 {
-			var rows []QueryRow
-			if rows, err = pages.next(ctx); err == nil && !yield(QueryPage{Rows: rows, Cursor: pages.cursor}, nil) {
+			var got page[QueryRow]
+			if got, err = pages.next(ctx); err == nil && !yield(QueryPage{Rows: got.rows, Cursor: pages.cursor}, nil) {
 				return
 			}
 		}
@@ -90,7 +90,7 @@ func (k *Keyspace) queryPages(index string, options []Option) (pager[QueryRow], 
 		prefix = text("Prefix", s.prefix)
 	}
 	equal, start, end := text("Equal", s.equal), text("Start", s.first), text("End", s.beyond)
-	ask := func(ctx context.Context, to *node, cursor []byte, limit uint64) (rows []QueryRow, _ []byte, _ error) {
+	ask := func(ctx context.Context, to *node, cursor []byte, limit uint64) (page[QueryRow], error) {
 		query := &quoralv1.QueryRequest{Keyspace: k.name, Key: []byte(s.key), Cursor: cursor, Limit: limit, TimeoutMs: nodeTimeout(ctx),
 			Index: index, Eq: equal, Prefix: prefix, Start: start, End: end, Reverse: s.reverse}
 		if name, number := s.r.wire(); name != 0 {
@@ -98,11 +98,12 @@ func (k *Keyspace) queryPages(index string, options []Option) (pager[QueryRow], 
 		} else if number != 0 {
 			query.Answers = &quoralv1.QueryRequest_R{R: number}
 		}
-		page, err := quoralv1.NewIndexesClient(to).Query(ctx, query)
-		for _, row := range page.GetRows() {
+		answer, err := quoralv1.NewIndexesClient(to).Query(ctx, query)
+		var rows []QueryRow
+		for _, row := range answer.GetRows() {
 			rows = append(rows, QueryRow{Row: rowOfEntry(row.Entry), Term: row.Term})
 		}
-		return rows, page.GetCursor(), ifOlderNode(err)
+		return page[QueryRow]{rows: rows, cursor: answer.GetCursor()}, ifOlderNode(err)
 	}
 	return pager[QueryRow]{k.cluster, s.key, s.cursor, s.rowsMax(), ask}, cmp.Or(err, checkUTF8("the index", index))
 }

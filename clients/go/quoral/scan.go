@@ -25,6 +25,38 @@ func (k *Keyspace) Scan(ctx context.Context, key string, options ...Option) iter
 	return k.pages(key, s).rows(ctx, err)
 }
 
+// A ScanPage is one answer to a scan. It may have no rows, even if more pages follow.
+type ScanPage struct {
+	Rows []Row
+	// Sloppy says that fallbacks have answered in place of home replicas. Rows may then be old or missing.
+	Sloppy bool
+	_      struct{}
+}
+
+// ScanPages is like [Keyspace.Scan], but yields pages, which say whether a sloppy quorum has answered.
+func (k *Keyspace) ScanPages(ctx context.Context, key string, options ...Option) iter.Seq2[ScanPage, error] {
+	return func(yield func(ScanPage, error) bool) {
+		s, err := parse("ScanPages", options, "Prefix", "Range", "Limit", "Reverse", "R")
+		for pages := k.pages(key, s); err == nil && pages.wanted > 0; {
+			var got page[Row]
+			if got, err = pages.next(ctx); err == nil && !yield(ScanPage{Rows: got.rows, Sloppy: got.isSloppy}, nil) {
+				return
+			}
+		}
+		if err != nil {
+			yield(ScanPage{}, err)
+		}
+	}
+}
+
+// A page is the answer to one request of a [pager].
+type page[T any] struct {
+	rows []T
+	// cursor is where the next page begins.
+	cursor   []byte
+	isSloppy bool
+}
+
 // A pager makes a request of its own for each page of a scan or a query. So any node can go on, and nothing times out or
 // piles up while the caller works.
 type pager[T any] struct {
@@ -33,14 +65,17 @@ type pager[T any] struct {
 	cursor  []byte
 	// How many rows may still come. It is 0 after the last page.
 	wanted int
-	// ask is one attempt. It returns the rows after the cursor, and the cursor after these.
-	ask func(ctx context.Context, to *node, cursor []byte, limit uint64) ([]T, []byte, error)
+	// ask is one attempt. It returns the page after the cursor.
+	ask func(ctx context.Context, to *node, cursor []byte, limit uint64) (page[T], error)
 }
 
 func (k *Keyspace) pages(key string, s settings) pager[Row] {
-	ask := func(ctx context.Context, to *node, cursor []byte, limit uint64) (rows []Row, _ []byte, _ error) {
+	ask := func(ctx context.Context, to *node, cursor []byte, limit uint64) (page[Row], error) {
 		scan := &quoralv1.ScanRequest{Keyspace: k.name, Key: []byte(key), Cursor: cursor, Limit: limit, TimeoutMs: nodeTimeout(ctx),
 			Prefix: []byte(s.prefix), Start: []byte(s.start), End: []byte(s.end), Reverse: s.reverse}
+		if s.isStrict {
+			scan.Sloppy = new(bool)
+		}
 		if name, number := s.r.wire(); name != 0 {
 			scan.Answers = &quoralv1.ScanRequest_RLevel{RLevel: name}
 		} else if number != 0 {
@@ -48,13 +83,14 @@ func (k *Keyspace) pages(key string, s settings) pager[Row] {
 		}
 		stream, err := quoralv1.NewKvClient(to).Scan(ctx, scan)
 		if err != nil {
-			return nil, nil, err
+			return page[Row]{}, err
 		}
-		page, err := stream.Recv()
-		for _, entry := range page.GetEntries() {
+		answer, err := stream.Recv()
+		var rows []Row
+		for _, entry := range answer.GetEntries() {
 			rows = append(rows, rowOfEntry(entry))
 		}
-		return rows, page.GetCursor(), err
+		return page[Row]{rows, answer.GetCursor(), answer.GetSloppy()}, err
 	}
 	return pager[Row]{k.cluster, key, nil, s.rowsMax(), ask}
 }
@@ -63,19 +99,14 @@ func rowOfEntry(entry *quoralv1.ScanEntry) Row {
 	return rowOf(string(entry.GetKey()), string(entry.GetSort()), entry.GetContext(), entry.GetSiblings()...)
 }
 
-func (p *pager[T]) next(ctx context.Context) ([]T, error) {
-	type page struct {
-		rows   []T
-		cursor []byte
-	}
-	got, err := call(lasting(ctx), p.cluster, request{key: p.key, reads: true}, func(ctx context.Context, to target) (page, error) {
-		rows, cursor, err := p.ask(ctx, to.node, p.cursor, uint64(min(p.wanted, pageRowsMax)))
-		return page{rows, cursor}, err
+func (p *pager[T]) next(ctx context.Context) (page[T], error) {
+	got, err := call(lasting(ctx), p.cluster, request{key: p.key, reads: true}, func(ctx context.Context, to target) (page[T], error) {
+		return p.ask(ctx, to.node, p.cursor, uint64(min(p.wanted, pageRowsMax)))
 	})
 	if p.cursor, p.wanted = got.cursor, p.wanted-len(got.rows); len(got.cursor) == 0 {
 		p.wanted = 0
 	}
-	return got.rows, err
+	return got, err
 }
 
 // rows yields only refusal, the error about the caller's arguments, if there is one. Each loop begins anew.
@@ -83,9 +114,9 @@ func (p pager[T]) rows(ctx context.Context, refusal error) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		err := refusal
 		for pages := p; err == nil && pages.wanted > 0; {
-			var rows []T
-			rows, err = pages.next(ctx)
-			for _, row := range rows {
+			var got page[T]
+			got, err = pages.next(ctx)
+			for _, row := range got.rows {
 				if !yield(row, nil) {
 					return
 				}
@@ -97,9 +128,12 @@ func (p pager[T]) rows(ctx context.Context, refusal error) iter.Seq2[T, error] {
 	}
 }
 
-// Count reads the rows that [Keyspace.Scan] would yield with the same arguments, and returns their number.
+// Count reads the rows that [Keyspace.Scan] would yield with the same arguments, and returns their number. It asks no
+// fallbacks, because a number can't say that rows may be missing.
 func (k *Keyspace) Count(ctx context.Context, key string, options ...Option) (count int, err error) {
-	return countRows(k.Scan(ctx, key, options...))
+	s, err := parse("Count", options, "Prefix", "Range", "Limit", "Reverse", "R")
+	s.isStrict = true
+	return countRows(k.pages(key, s).rows(ctx, err))
 }
 
 func countRows[T any](rows iter.Seq2[T, error]) (count int, _ error) {
@@ -152,6 +186,7 @@ func (k *Keyspace) changeAll(ctx context.Context, call, key string, options []Op
 	if key == "" {
 		return 0, invalid("%s needs a partition key: an empty one would mean the whole keyspace", call)
 	}
+	s.isStrict = true
 	ctx = lasting(ctx)
 	count, changed := 0, false
 	// send counts the items that were applied. A failed condition is no error.
@@ -176,13 +211,13 @@ func (k *Keyspace) changeAll(ctx context.Context, call, key string, options []Op
 		return applied
 	}
 	for pages := k.pages(key, s); err == nil && pages.wanted > 0; {
-		var rows []Row
+		var got page[Row]
 		var policy Policy
-		if rows, err = pages.next(ctx); len(rows) > 0 {
+		if got, err = pages.next(ctx); len(got.rows) > 0 {
 			policy, err = k.surePolicy(ctx, key)
 		}
 		var first, last []Item
-		for _, row := range rows {
+		for _, row := range got.rows {
 			if row.Found() {
 				items := change(policy, row)
 				first, last = append(first, items[:len(items)-1]...), append(last, items[len(items)-1])

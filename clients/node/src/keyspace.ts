@@ -10,14 +10,14 @@ import * as operation from './operation';
 import { checkOptions } from './options';
 import type { Policies } from './policies';
 import { Indexes, Kv } from './protocol';
-import { changeRows, pages, type Steps } from './rows';
+import { changeRows, scanPages, strictPages, type Steps } from './rows';
 import { sleep, type Limit } from './time';
 import { transact, transactGet } from './transaction';
 import type { Transport } from './transport';
 import type {
   Action, ActionResult, Added, AddOptions, BatchItem, BatchOutcomes, Bytes, CallOptions, DeleteOptions, ExpireOptions, GetOptions, IndexInfo,
   IndexOptions, ListIndexesOptions, LockOptions, Policy, PrefixOptions, PutOptions, QueryOptions, QueryPage, ScanOptions,
-  TouchOptions, TransactionKey, UpdateOptions, WatchOptions, Written,
+  ScanPage, TouchOptions, TransactionKey, UpdateOptions, WatchOptions, Written,
 } from './types';
 import { beginWatch, type Watch } from './watch';
 
@@ -142,8 +142,13 @@ export class Keyspace {
 
   /** Reads the rows of a partition key in the order of their sort keys, or the whole keyspace. It is no snapshot. */
   async *scan(options: ScanOptions = {}): AsyncGenerator<Entry, void> {
+    for await (const page of this.scanPages(options)) yield* page.rows;
+  }
+
+  /** Like `scan`, but yields pages, which say whether a sloppy quorum has answered. */
+  async *scanPages(options: ScanOptions = {}): AsyncGenerator<ScanPage, void> {
     checkOptions.scan(options);
-    for await (const page of pages(this.#transport, this.name, options)) yield* page;
+    yield* scanPages(this.#transport, this.name, options);
   }
 
   /** Counts the rows of a partition key, or of the whole keyspace if `key` is empty or undefined. It reads them all. */
@@ -151,7 +156,7 @@ export class Keyspace {
     checkOptions.prefix(options);
     let count = 0;
     const scan = { ...options, key: check.bytes('key', key).length > 0 ? key : undefined };
-    for await (const page of pages(this.#transport, this.name, scan)) count += page.length;
+    for await (const page of strictPages(this.#transport, this.name, scan)) count += page.length;
     return count;
   }
 
@@ -259,7 +264,7 @@ export class Keyspace {
   }
 
   async #changeRows(key: Bytes, options: PrefixOptions, change: (rows: Entry[], policy: Policy) => Steps): Promise<number> {
-    const found = pages(this.#transport, this.name, { ...options, key: check.notEmpty('key', key) });
+    const found = strictPages(this.#transport, this.name, { ...options, key: check.notEmpty('key', key) });
     const policy = await this.#policies.of(this.name, this.#transport.limit(options));
     const { signal, timeoutMs } = options;
     return changeRows(found, (rows) => change(rows, policy), (items) => this.batch(items, { signal, timeoutMs }));

@@ -5,7 +5,7 @@ import { Entry } from './entry';
 import { ConditionFailedError, QuoralError } from './errors';
 import { Kv } from './protocol';
 import type { Transport } from './transport';
-import type { BatchItem, CallOptions, ScanOptions } from './types';
+import type { BatchItem, CallOptions, ScanOptions, ScanPage } from './types';
 
 const PAGE_ROWS = 1_000;
 /** A busy node refuses a large batch as a whole. */
@@ -16,12 +16,12 @@ const BATCH_BYTES = 4 << 20;
  * Each page of a scan or a query is a request of its own. So any node can go on from the cursor, and nothing waits or times out
  * while the consumer is slow. `ask` is one attempt, and gets the fields of the request that change.
  */
-export async function* paged<Row>(
+export async function* paged<Page extends { rows: readonly unknown[]; cursor: Buffer }>(
   transport: Transport,
   options: CallOptions & { limit?: number },
   { key, cursor }: { key: Buffer; cursor: Buffer },
-  ask: (attempt: Attempt, fields: { cursor: Buffer; limit: number; timeoutMs: number }) => Promise<{ rows: Row[]; cursor: Buffer }>,
-): AsyncGenerator<{ rows: Row[]; cursor: Buffer }, void> {
+  ask: (attempt: Attempt, fields: { cursor: Buffer; limit: number; timeoutMs: number }) => Promise<Page>,
+): AsyncGenerator<Page, void> {
   let wanted = check.within('limit', options.limit ?? Infinity, 0, Infinity);
   while (wanted > 0) {
     const plan = { limit: transport.limit(options), kind: 'read', key } as const;
@@ -33,8 +33,8 @@ export async function* paged<Row>(
   }
 }
 
-/** A page of a scan is the first message of a stream. */
-export async function* pages(transport: Transport, keyspace: string, options: ScanOptions): AsyncGenerator<Entry[]> {
+/** A page of a scan is the first message of a stream. Without `sloppy`, the keyspace decides whether fallbacks are asked. */
+export async function* scanPages(transport: Transport, keyspace: string, options: ScanOptions, sloppy?: boolean): AsyncGenerator<ScanPage> {
   const request = {
     keyspace,
     key: options.key === undefined ? check.EMPTY : check.notEmpty('key', options.key),
@@ -43,14 +43,20 @@ export async function* pages(transport: Transport, keyspace: string, options: Sc
     end: check.optionalBytes('end', options.end),
     reverse: check.flag('reverse', options.reverse),
     cursor: check.EMPTY as Buffer,
+    sloppy,
     ...check.level('r', options.r),
   };
   const found = paged(transport, options, request, async (attempt, fields) => {
     const { stream, message } = await attempt.open(Kv.Scan, { ...request, ...fields });
     stream.cancel();
-    return { rows: message.entries.map((entry) => new Entry(entry, entry)), cursor: message.cursor };
+    return { rows: message.entries.map((entry) => new Entry(entry, entry)), cursor: message.cursor, sloppy: message.sloppy };
   });
-  for await (const { rows } of found) yield rows;
+  for await (const page of found) yield { rows: page.rows, sloppy: page.sloppy };
+}
+
+/** The rows for a call that returns only their number. It asks no fallbacks, because a number can't say that rows may be missing. */
+export async function* strictPages(transport: Transport, keyspace: string, options: ScanOptions): AsyncGenerator<Entry[]> {
+  for await (const { rows } of scanPages(transport, keyspace, options, false)) yield [...rows];
 }
 
 /** Splits items into batches that a node takes. A value that is larger than a batch goes alone. */

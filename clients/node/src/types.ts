@@ -107,6 +107,14 @@ export interface ScanOptions extends PrefixOptions, Pick<GetOptions, 'r'> {
   reverse?: boolean;
 }
 
+/** One answer to a scan. */
+export interface ScanPage {
+  /** There may be none, even if more pages follow. */
+  readonly rows: readonly Entry[];
+  /** Whether fallbacks have answered in place of home replicas. Rows may then be old or missing. */
+  readonly sloppy: boolean;
+}
+
 /** What the field of an index holds. Any number can also be given as its decimal text. */
 export type Term = string | number | bigint;
 

@@ -191,6 +191,19 @@ test('an error of deleteAll says whether any row may be deleted', async (t) => {
   await assert.rejects(keyspace.deleteAll('k'), { code: 'DENIED', maybeApplied: true });
 });
 
+test('a page says that it is sloppy, and a number asks no fallbacks', async (t) => {
+  const asked = [];
+  const Scan = (call) => {
+    asked.push(call.request.sloppy);
+    call.write({ sloppy: true });
+  };
+  const { keyspace } = await fakeNode(t, { Scan });
+  assert.deepEqual((await keyspace.scanPages({ key: 'cart' }).next()).value, { rows: [], sloppy: true });
+  await keyspace.count('cart');
+  await keyspace.deleteAll('cart');
+  assert.deepEqual(asked, [undefined, false, false]);
+});
+
 test('a watch that goes on waits longer for its node than a request does', async (t) => {
   const Watch = (call) => {
     const { cursor } = call.request;

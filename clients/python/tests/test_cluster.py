@@ -219,6 +219,8 @@ class BlockingClientTest(unittest.TestCase):
         self.assertEqual([e.sort for e in self.client.scan(key, reverse=True, limit=3)], [b"c", b"b", b"a2"])
         self.assertEqual(list(self.client.scan(key, limit=0)), [])
         self.assertEqual(list(self.client.scan(unique("none"))), [])
+        (page,) = self.client.scan_pages(key, prefix="b", sloppy=True)
+        self.assertEqual(([e.sort for e in page.entries], page.sloppy), ([b"b"], False))
 
     def test_a_long_scan_reads_all_pages(self) -> None:
         keyspace = self.create_keyspace("lww")
@@ -412,11 +414,13 @@ class BlockingClientTest(unittest.TestCase):
         for endpoint in cluster.endpoints:
             with quoral.Client(endpoint, routing=False) as one:
                 await_true(lambda: keyspace in [info.name for info in one.keyspaces()])
+        absent = self.client.get("kept", keyspace=keyspace).context
         for key in ("alone", "in a batch", "kept"):
             for value in ("milk", "eggs"):
                 self.client.put(key, value, keyspace=keyspace)
         self.client.delete("alone", keyspace=keyspace)
-        items: List[quoral.Item] = [Delete("k", keyspace="nowhere"), Delete("in a batch"), Delete("kept", context=b"")]
+        kept = Delete("kept", context=absent)
+        items: List[quoral.Item] = [Delete("k", keyspace="nowhere"), Delete("in a batch"), kept]
         outcomes = self.client.batch(items, keyspace=keyspace)
         self.assertEqual([type(outcome) for outcome in outcomes], [quoral.NotFound, Written, Written])
         left = [len(self.client.get(key, keyspace=keyspace).values) for key in ("alone", "in a batch", "kept")]

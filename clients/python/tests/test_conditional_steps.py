@@ -10,7 +10,7 @@ from typing import Any
 import quoral
 from quoral import Add, Applied, ConditionFailed, Delete, DeleteIf, Put, PutIf, Touch, Unknown, _transactions
 from quoral import _wire as wire
-from quoral._core import Call, Core, Operation, Wait
+from quoral._core import Call, Core, Operation, Scan, Wait
 from quoral._decide import FailedAttempt
 from quoral._lease import Lease
 from quoral._rows import AllRows
@@ -72,6 +72,19 @@ class Steps(unittest.TestCase):
             self.assertEqual(left, [], end)
             self.sent: list[Any] = [call.request for call in calls]
             return end.value if isinstance(end, StopIteration) else end
+
+    def test_an_answer_of_fallbacks_is_flagged_or_not_asked_for(self) -> None:
+        scan = Scan(self.core, kv_pb2.ScanRequest(key=b"cart"), None)
+        self.play(scan.next_page(5.0), kv_pb2.ScanResponse(sloppy=True))
+        self.assertTrue(scan.is_sloppy)
+        answers = listing("siblings"), kv_pb2.GetResponse(sloppy=True), kv_pb2.DeleteResponse()
+        self.assertTrue(self.play(self.core.delete(Delete("cart", keyspace="s"), 5.0), *answers).sloppy)
+        self.play(AllRows(self.core, "cart", "s", b"", None, None).run(), kv_pb2.ScanResponse())
+        self.assertTrue(self.sent[0].HasField("sloppy") and not self.sent[0].sloppy)
+
+    def test_a_keyspace_that_one_node_does_not_list_may_exist(self) -> None:
+        error = self.play(self.core.has_feed("new", 5.0), listing("lww"), found("v"))
+        self.assertIsInstance(error, quoral.Unavailable)
 
     def firsts(self) -> list[bool]:
         return [wire.inner(request).first_attempt for request in self.sent]

@@ -34,7 +34,7 @@ from .errors import (
 from .indexes import AsyncQuery, IndexBuild, IndexInfo, Query, QueryPage, QueryRow
 from .lock import AsyncHeldLock, HeldLock
 from .transactions import Action, ActionResult, Check
-from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, Sibling, Written
+from .types import Delete, Entry, Get, Got, Item, Keyspace, Put, ScanPage, Sibling, Written
 
 __all__ = [
     "Action",
@@ -74,6 +74,7 @@ __all__ = [
     "QueryPage",
     "QueryRow",
     "QuoralError",
+    "ScanPage",
     "Session",
     "Sibling",
     "Touch",

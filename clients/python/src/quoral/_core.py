@@ -531,6 +531,8 @@ class Core:
         if (yield from self._lacks_context(item, "", deadline)):
             got = yield from self.get(_get_before(item), deadline, token)
             request.context = got.context
+            written = yield from self._write(wire.DELETE, request, item, deadline, token)
+            return replace(written, sloppy=written.sloppy or got.sloppy)
         return (yield from self._write(wire.DELETE, request, item, deadline, token))
 
     def _lacks_context(self, item: Delete, keyspace: str, deadline: float) -> Operation[bool]:
@@ -675,9 +677,9 @@ class Core:
 
     def page(
         self, request: PagedRequest, cursor: bytes, limit: Optional[int], deadline: float
-    ) -> Operation[Tuple[List[Entry], bytes]]:
-        """Reads the page of a scan or a query that begins at `cursor`. Returns its entries and the next page's cursor,
-        which is empty after the last page. Any node can serve any page."""
+    ) -> Operation[tuple[list[Entry], bytes, bool]]:
+        """Reads the page of a scan or a query that begins at `cursor`. Returns its entries, the next page's cursor,
+        which is empty after the last page, and whether fallbacks have answered. Any node can serve any page."""
         is_scan = isinstance(request, kv_pb2.ScanRequest)
         page_request: Any = type(request)()
         page_request.CopyFrom(request)
@@ -692,7 +694,7 @@ class Core:
             key=request.key or None,
         )
         entries = map(wire.entry, answer.entries) if is_scan else map(wire.query_row, answer.rows)
-        return list(entries), answer.cursor
+        return list(entries), answer.cursor, is_scan and answer.sloppy
 
     def create_keyspace(
         self, request: cluster_pb2.CreateKeyspaceRequest, deadline: float
@@ -716,6 +718,14 @@ class Core:
         for info in answer.keyspaces:
             if info.name == name:
                 return bool(info.feed)
+        # A node that is cut off may not list a new keyspace. It refuses a get only after it has asked a majority.
+        try:
+            yield from self.get(Get("?", keyspace=name), deadline)
+        except QuoralError as error:
+            if error.code not in FORBIDDEN:
+                raise
+        else:
+            raise Unavailable(f"the node does not list the keyspace {name!r} yet")
         raise NotFound(f"there is no keyspace {name!r}", code="NOT_FOUND", keyspace=name)
 
     def keyspaces(self, deadline: float) -> Operation[List[Keyspace]]:
@@ -734,11 +744,13 @@ class Scan:
         self._core = core
         self._request = request
         self.cursor = request.cursor
+        #: Whether fallbacks have answered for the last page.
+        self.is_sloppy = False
         #: How many more entries the caller wants; None means all.
         self._wanted = limit
 
     def next_page(self, deadline: float) -> Operation[List[Entry]]:
-        entries, self.cursor = yield from self._core.page(
+        entries, self.cursor, self.is_sloppy = yield from self._core.page(
             self._request, self.cursor, self._wanted, deadline
         )
         if self._wanted is not None:

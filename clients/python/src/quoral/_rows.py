@@ -38,7 +38,8 @@ class AllRows:
         self._ttl = ttl
         self._timeout = timeout
         self._has_written = False
-        self._scan = Scan(core, wire.scan_request(keyspace, key, prefix, b"", b"", False, None), None)
+        # Fallbacks may lack rows, and the number that is returned could not say so.
+        self._scan = Scan(core, wire.scan_request(keyspace, key, prefix, b"", b"", False, None, sloppy=False), None)
 
     def run(self) -> Operation[int]:
         try:

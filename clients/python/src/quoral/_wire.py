@@ -303,8 +303,11 @@ def scan_request(
     end: Text,
     reverse: bool,
     r: Optional[Level],
+    sloppy: bool | None,
 ) -> kv_pb2.ScanRequest:
     fields: Dict[str, Any] = {}
+    if sloppy is not None:
+        fields["sloppy"] = check.flag("sloppy", sloppy)
     add_level(fields, "r", r)
     partition_key = b"" if key is None else check.to_bytes("key", key)
     if key is not None and not partition_key:

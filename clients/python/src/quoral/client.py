@@ -33,7 +33,7 @@ from .errors import QuoralError
 from .indexes import IndexInfo, Query, QueryPage, Term
 from .lock import HeldLock
 from .transactions import Action, ActionResult
-from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, Sibling, Text, Written
+from .types import Delete, Entry, Get, Got, Item, Keyspace, Level, Put, RequestId, ScanPage, Sibling, Text, Written
 
 T = TypeVar("T")
 
@@ -375,6 +375,7 @@ class Client(_KeyRequests):
         limit: Optional[int] = None,
         reverse: bool = False,
         r: Optional[Level] = None,
+        sloppy: bool | None = None,
         timeout: Optional[float] = None,
     ) -> Iterator[Entry]:
         """Reads the sort keys of a partition key in byte order, or the whole keyspace if no key is given.
@@ -382,8 +383,32 @@ class Client(_KeyRequests):
         The range includes `start` and excludes `end`. The entries are read page by page while the caller
         iterates, and `timeout` is for each page. If a node fails, another one continues.
         """
-        request = wire.scan_request(keyspace, key, prefix, start, end, reverse, r)
+        request = wire.scan_request(keyspace, key, prefix, start, end, reverse, r, sloppy)
         return self._entries(core.Scan(self._core, request, limit), timeout)
+
+    def scan_pages(
+        self,
+        key: Text | None = None,
+        *,
+        keyspace: str = "default",
+        prefix: Text = b"",
+        start: Text = b"",
+        end: Text = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        r: Level | None = None,
+        sloppy: bool | None = None,
+        timeout: float | None = None,
+    ) -> Iterator[ScanPage]:
+        """Like `scan`, but yields pages. Each says whether fallbacks have answered, also if it has no entries."""
+        request = wire.scan_request(keyspace, key, prefix, start, end, reverse, r, sloppy)
+        return self._scan_pages(core.Scan(self._core, request, limit), timeout)
+
+    def _scan_pages(self, scan: core.Scan, timeout: float | None) -> Iterator[ScanPage]:
+        while not scan.is_finished:
+            deadline = self._core.deadline(timeout)
+            entries = self._run(scan.next_page(deadline), deadline)
+            yield ScanPage(tuple(entries), scan.is_sloppy)
 
     def _entries(self, scan: core.Scan, timeout: Optional[float]) -> Iterator[Entry]:
         while not scan.is_finished:
@@ -398,8 +423,8 @@ class Client(_KeyRequests):
         prefix: Text = b"",
         timeout: Optional[float] = None,
     ) -> int:
-        """Counts the rows of a partition key, or of the whole keyspace. It reads them all, like `scan`."""
-        return sum(1 for _ in self.scan(key, keyspace=keyspace, prefix=prefix, timeout=timeout))
+        """Counts the rows of a partition key, or of the whole keyspace. It reads them all, and asks no fallbacks."""
+        return sum(1 for _ in self.scan(key, keyspace=keyspace, prefix=prefix, sloppy=False, timeout=timeout))
 
     def delete_all(
         self, key: Text, *, keyspace: str = "default", prefix: Text = b"", timeout: Optional[float] = None

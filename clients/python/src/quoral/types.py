@@ -93,6 +93,16 @@ class Entry:
 
 
 @dataclass(frozen=True)
+class ScanPage:
+    """One answer to a scan."""
+
+    #: There may be none, even if more pages follow.
+    entries: tuple[Entry, ...]
+    #: Whether fallbacks answered in place of home replicas. Entries may then be old or missing.
+    sloppy: bool
+
+
+@dataclass(frozen=True)
 class Keyspace:
     """A keyspace: a set of keys with one policy."""
 

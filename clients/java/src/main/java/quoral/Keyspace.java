@@ -115,12 +115,17 @@ public final class Keyspace {
 
   /** Reads rows page by page, from the first use of the iterator on. A scan is no snapshot. */
   public Results<Row> scan(Scan scan) {
-    return new Scan.Reader(operation(), scan);
+    return new Scan.Reader<>(operation(), scan, ScanPage::rows);
+  }
+
+  /** Like {@link #scan}, but returns pages, which say whether a sloppy quorum has answered. */
+  public Results<ScanPage> scanPages(Scan scan) {
+    return new Scan.Reader<>(operation(), scan, List::of);
   }
 
   /** Counts rows by reading them. */
   public CompletableFuture<Long> count(Scan scan) {
-    return countRows(scan(scan));
+    return countRows(scan.strictRows(operation()));
   }
 
   /**

@@ -1,8 +1,10 @@
 package quoral;
 
 import com.google.protobuf.ByteString;
+import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 import quoral.v1.KvGrpc;
 import quoral.v1.ScanRequest;
 import quoral.v1.ScanResponse;
@@ -87,13 +89,22 @@ public final class Scan {
     return this;
   }
 
-  /** A page is the first message of a stream. */
-  static final class Reader extends Paged<Row> {
-    private final ScanRequest.Builder request;
+  /** The rows for a call that returns only their number. It asks no fallbacks, because a number can't say that rows may be missing. */
+  Results<Row> strictRows(Operation op) {
+    Reader<Row> reader = new Reader<>(op, this, ScanPage::rows);
+    reader.request.setSloppy(false);
+    return reader;
+  }
 
-    Reader(Operation op, Scan scan) {
+  /** A page is the first message of a stream. The function makes the elements of a page. */
+  static final class Reader<T> extends Paged<T> {
+    private final ScanRequest.Builder request;
+    private final Function<ScanPage, List<T>> elements;
+
+    Reader(Operation op, Scan scan, Function<ScanPage, List<T>> elements) {
       super(op, scan.request.getKey(), scan.request.getLimit());
       request = scan.request.clone().setKeyspace(op.keyspace);
+      this.elements = elements;
     }
 
     @Override
@@ -101,7 +112,7 @@ public final class Scan {
       request.setLimit(limit);
       ScanResponse page = read(this::firstAnswer);
       request.setCursor(page.getCursor());
-      page.getEntriesList().forEach(entry -> fetched.add(new Row(entry)));
+      fetched.addAll(elements.apply(new ScanPage(page)));
       return new Progress(page.getEntriesCount(), page.getCursor());
     }
 

@@ -24,7 +24,7 @@ final class Sweep {
   /** Returns the number of rows. A ttl of null deletes them. */
   CompletableFuture<Long> run(Scan scan, Duration ttl) {
     Check.that(!scan.request.getKey().isEmpty(), "the scan is of the whole keyspace, must have a partition key");
-    Results<Row> rows = new Scan.Reader(op, scan);
+    Results<Row> rows = scan.strictRows(op);
     return op.runBlocking(() -> {
       try {
         long count = 0;

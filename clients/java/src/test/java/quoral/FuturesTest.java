@@ -56,6 +56,7 @@ import quoral.v1.WatchResponse;
 class FuturesTest {
   private final BlockingQueue<StreamObserver<PutResponse>> puts = new LinkedBlockingQueue<>();
   private final BlockingQueue<PutRequest> requests = new LinkedBlockingQueue<>();
+  private final BlockingQueue<ScanRequest> scans = new LinkedBlockingQueue<>();
   private final CompletableFuture<Void> cancelled = new CompletableFuture<>();
   private final CompletableFuture<DeleteIfRequest> released = new CompletableFuture<>();
   private Server node;
@@ -91,8 +92,9 @@ class FuturesTest {
 
           @Override
           public void scan(ScanRequest request, StreamObserver<ScanResponse> answer) {
-            ScanResponse.Builder page = ScanResponse.newBuilder();
+            ScanResponse.Builder page = ScanResponse.newBuilder().setSloppy(!request.hasSloppy());
             page.addEntriesBuilder().setKey(request.getKey()).addSiblingsBuilder();
+            scans.add(request);
             answer.onNext(page.build());
           }
 
@@ -152,6 +154,15 @@ class FuturesTest {
   @Test
   void rowsAreNotDeletedByAGuessOfThePolicy() {
     assertEquals(Status.Code.UNAVAILABLE, errorOf(client.keyspace("unlisted").deleteAll(new Scan("a"))).code());
+  }
+
+  @Test
+  void aPageSaysThatItIsSloppyAndACountAsksNoFallbacks() throws InterruptedException {
+    assertTrue(keyspace.scanPages(new Scan("cart")).iterator().next().isSloppy());
+    assertFalse(scans.take().hasSloppy());
+    assertEquals(1, keyspace.count(new Scan("cart")).join());
+    ScanRequest counted = scans.take();
+    assertTrue(counted.hasSloppy() && !counted.getSloppy());
   }
 
   @Test
