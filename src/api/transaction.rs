@@ -35,6 +35,9 @@ pub struct TransactRequest {
     pub request_id: Option<RequestId>,
     /// If false, a repeat is judged anew after a failed condition, and a different request may use the id after ten minutes.
     pub is_id_final: bool,
+    /// Whether this is the first attempt of an AWS SDK's call, and the id is that call's hash. Another call may have had the same
+    /// hash, so only the record of a retry answers this request.
+    pub is_first_of_sdk: bool,
     pub timeout: Duration,
 }
 

@@ -106,6 +106,9 @@ pub struct Brings {
     /// Whether a delete without a context reads its `siblings` key first. Older releases return an empty context for an absent key, so
     /// a delete with that would remove values that its client has not seen.
     pub reading_deletes: bool,
+    /// Whether each first attempt of an AWS SDK has an id of its own (rule 7 of `src/version/cas/receipts.rs`). An older release would
+    /// not find its receipt for a retry.
+    pub distinct_first_attempts: bool,
 }
 
 impl ReleaseLevel {
@@ -167,6 +170,7 @@ impl ReleaseLevel {
             history: level >= 14,
             ageless_hints: level >= 15,
             reading_deletes: level >= 15,
+            distinct_first_attempts: level >= 15,
         }
     }
 }

@@ -64,6 +64,7 @@ pub fn transact_request(
         actions: entries("actions", message.actions, |message| action(message, &keyspace))?,
         request_id: kv::request_id(&message.request_id)?,
         is_id_final: true,
+        is_first_of_sdk: false,
         timeout: valid::timeout(message.timeout_ms, of_call),
     }
     .validate(value_limit)

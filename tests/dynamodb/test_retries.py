@@ -1,15 +1,18 @@
 """The attempts of one call of an SDK take effect once, through whichever nodes they come."""
 
 import json
+import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from nodes import NODES, headers_of
-from tables import CONDITION_FAILED, plain, typed, values
+from nodes import NODES, Cluster, headers_of
+from tables import CONDITION_FAILED, Table, plain, typed, values
 
 #: More writes than an item keeps receipts for.
 MANY = 60
+#: The seconds for which an item keeps the receipts of all first attempts.
+ANNEX_LIFE = 10
 
 
 class Call:
@@ -91,6 +94,78 @@ def test_another_request_with_the_same_name_is_another_call(cluster, table):
     for amount in (1, 10):
         assert Call(cluster, "UpdateItem", name="same", **addition(table, amount)).attempt(2) == {}
     assert table.get(pk="a")["n"] == 11
+
+
+def writes_of_one(table: Table) -> dict[str, dict]:
+    """For each operation that can count, a request that adds one."""
+    statement = {"Statement": f"""UPDATE "{table.name}" SET n = n + 1 WHERE pk = 'a'"""}
+    return {
+        "UpdateItem": addition(table),
+        "TransactWriteItems": {"TransactItems": [{"Update": addition(table)}]},
+        "ExecuteStatement": statement,
+        "BatchExecuteStatement": {"Statements": [statement]},
+        "ExecuteTransaction": {"TransactStatements": [statement]},
+    }
+
+
+@pytest.mark.parametrize(("order", "calls"), [((1, 1, 1), 3), ((1, 2, 1, 2), 2), ((2, 1), 1)])
+def test_each_first_attempt_is_another_call_unless_a_retry_has_overtaken_it(
+    cluster: Cluster, table: Table, order: tuple[int, ...], calls: int
+) -> None:
+    for operation, request in writes_of_one(table).items():
+        table.put(pk="a", n=0)
+        call = Call(cluster, operation, **request)
+        assert not any("__type" in call.attempt(number) for number in order), operation
+        assert table.get(pk="a")["n"] == calls, operation
+
+
+def test_one_of_many_workers_with_the_same_ids_gets_a_lock(cluster: Cluster, table: Table) -> None:
+    lock = {"TableName": table.name, "Item": typed(pk="lock"), "ConditionExpression": "attribute_not_exists(pk)"}
+    for call in (Call(cluster, "PutItem", **lock), Call(cluster, "TransactWriteItems", TransactItems=[{"Put": lock}])):
+        with ThreadPoolExecutor(8) as pool:
+            assert list(pool.map(call.attempt, [1] * 8)).count({}) == 1
+        table.delete_item(Key=typed(pk="lock"))
+
+
+def test_workers_with_the_same_ids_get_different_numbers(cluster: Cluster, table: Table) -> None:
+    call = add(cluster, table)
+    with ThreadPoolExecutor(8) as pool:
+        answers = pool.map(call.attempt, [1] * MANY)
+        assert sorted(plain(answer["Attributes"])["n"] for answer in answers) == list(range(1, MANY + 1))
+
+
+@pytest.mark.parametrize(
+    ("agent", "count"),
+    [
+        ("aws-sdk-cpp/1.11.352 ua/2.0 md/aws-crt#0.26.9", 3),
+        ("aws-sdk-rust/1.3.9 os/linux lang/rust/1.87.0", 3),
+        ("aws-sdk-kotlin/1.3.81 ua/2.1 api/dynamodb#1.3.81", 3),
+        ("aws-sdk-java/1.12.750 Linux/5.10 java/1.8.0_412", 3),
+        ("b\xfccher/1.0 aws-sdk-java/2.31.78 md/io#sync ua/2.1", 3),
+        ("aws-sdk-js/3.600.0 ua/2.0 lang/js", 1),
+        ("aws-sdk-go-v2/1.26.1 os/linux lang/go#1.22.4", 1),
+    ],
+)
+def test_each_attempt_of_an_sdk_whose_ids_can_repeat_is_applied(
+    cluster: Cluster, table: Table, agent: str, count: int
+) -> None:
+    for operation, request in writes_of_one(table).items():
+        table.put(pk="a", n=0)
+        call = Call(cluster, operation, **request)
+        call.headers["User-Agent"] = agent
+        assert not any("__type" in call.attempt(number) for number in (2, 1, 3)), operation
+        assert table.get(pk="a")["n"] == count, operation
+
+
+def test_a_late_retry_counts_once_beside_a_stream_and_transactions(cluster: Cluster, clients: list) -> None:
+    table = Table(clients).create(StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
+    call = Call(cluster, "UpdateItem", **addition(table))
+    assert call.attempt(1) == {}
+    time.sleep(ANNEX_LIFE + 2)
+    for _ in range(3):
+        clients[0].transact_write_items(TransactItems=[{"Update": addition(table, 10)}])
+    assert call.attempt(2) == {}
+    assert table.get(pk="a")["n"] == 31
 
 
 def test_a_busy_item_refuses_no_retry(cluster, table):

@@ -42,8 +42,10 @@ pub struct Call {
     pub region: String,
     /// The header `Host`.
     pub host: String,
-    /// Set if an SDK has named the call, unless it only reads.
+    /// Set if an SDK has given the call a name that can be trusted, unless the call only reads.
     pub invocation: Option<Invocation>,
+    /// Whether an SDK has sent the call before, with or without such a name.
+    pub is_retry: bool,
     /// The setting `dynamodb.encrypted_disks`.
     pub has_encrypted_disks: bool,
 }

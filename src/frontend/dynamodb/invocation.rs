@@ -1,9 +1,9 @@
 //! Recognizes the attempts of one call of an AWS SDK by its headers, so that they take effect once (`src/version/cas/retry.rs`).
 //!
-//! The id covers the operation and the body, so a header that is used again never suppresses another write. The guard adds the user.
+//! The id covers the operation and the body, so a header that is used again never suppresses another request. The guard adds the user.
 //! All writes of a call share the id, because each item has its own receipts. So a call must not write one item twice.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 
 use super::call::parsing;
@@ -19,16 +19,31 @@ const ATTEMPT: &str = "amz-sdk-request";
 const PHP_INVOCATION_ID: &str = "aws-sdk-invocation-id";
 /// The number of retries so far and the last pause, like `1/50`.
 const PHP_RETRIES: &str = "aws-sdk-retry";
+/// How `User-Agent` names the SDKs that draw their ids from a generator which a fork or a snapshot copies. That is true of both
+/// versions for Java. A retry could get the outcome of another call, and its write would be lost. So each attempt is applied, as at Amazon.
+const SDKS_WITH_REPEATING_IDS: [&str; 4] =
+    ["aws-sdk-cpp/", "aws-sdk-java/", "aws-sdk-kotlin/", "aws-sdk-rust/"];
 
-fn is_retry(headers: &HeaderMap) -> bool {
+fn may_repeat_ids(headers: &HeaderMap) -> bool {
+    // A program can put any bytes of its own before the name of the SDK.
+    let agents = headers.get_all(header::USER_AGENT).iter();
+    let mut agents = agents.map(|agent| String::from_utf8_lossy(agent.as_bytes()));
+    agents.any(|agent| SDKS_WITH_REPEATING_IDS.iter().any(|sdk| agent.contains(sdk)))
+}
+
+/// Whether the client says that it has sent this call before.
+pub fn is_retry(headers: &HeaderMap) -> bool {
     let attempt = text(headers, ATTEMPT).split(';').find_map(|part| part.trim().strip_prefix("attempt="));
     let retries = text(headers, PHP_RETRIES).split('/').next();
     let number = |digits: Option<&str>| digits.and_then(|digits| digits.parse::<u32>().ok()).unwrap_or(0);
     number(attempt) > 1 || number(retries) > 0
 }
 
-/// `None` if the client does not name its calls.
+/// `None` if the client does not name its calls, or may give two of them the same name.
 pub async fn of(headers: &HeaderMap, operation: &str, body: &Bytes) -> Option<Invocation> {
+    if may_repeat_ids(headers) {
+        return None;
+    }
     let names = [text(headers, INVOCATION_ID), text(headers, PHP_INVOCATION_ID)];
     let name = names.into_iter().find(|name| !name.is_empty())?;
     // No header contains a line end, so the parts can't run into each other.

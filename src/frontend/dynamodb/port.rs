@@ -187,6 +187,7 @@ impl Port {
                 None => invocation::of(&head.headers, operation.name, &json).await,
                 Some(_) => None,
             },
+            is_retry: invocation::is_retry(&head.headers),
         };
         permit.keep();
         if self.node.is_starting() {

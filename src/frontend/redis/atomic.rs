@@ -206,7 +206,13 @@ impl AtomicRun<'_> {
         }
         let node = &self.scope.server.node;
         let timeout = self.time_left().max(WRITE_TIME_MIN);
-        let request = TransactRequest { actions, request_id: None, is_id_final: false, timeout };
+        let request = TransactRequest {
+            actions,
+            request_id: None,
+            is_id_final: false,
+            is_first_of_sdk: false,
+            timeout,
+        };
         let request = request.validate_up_to(LARGE_TRANSACTION_KEYS, node.value_limit())?;
         let done = node.transact_held(&self.scope.caller, request, held_keys).await?;
         if done.applied { Ok(()) } else { Err(conflict()) }

@@ -13,7 +13,9 @@ use super::Coordinator;
 use super::context::{client_context, context_of_stamp};
 use super::items;
 use super::read_driver::Repairs;
-use crate::api::{ConditionalDone, GetDone, GetRequest, Idempotency, Operation, WriteDone, WriteRequest};
+use crate::api::{
+    ConditionalDone, GetDone, GetRequest, Idempotency, Invocation, Operation, WriteDone, WriteRequest,
+};
 use crate::node::consensus::holds::throttled;
 use crate::quorum::page::RecordPage;
 use crate::ring::release::Feature;
@@ -247,12 +249,21 @@ impl Coordinator {
         let Idempotency { request_id, id_time, is_first_attempt, invocation, .. } = request.idempotency;
         let attempt = match (request_id, invocation) {
             (Some(id), _) => Attempt::of_client(id, id_time, is_first_attempt),
-            (None, Some(call)) if route.map.level.brings().annexes => {
-                Attempt::of_sdk(call.id, self.clock.wall())
-            }
+            (None, Some(call)) if route.map.level.brings().annexes => self.attempt_of_sdk(call, route),
             (None, _) => self.consensus.new_attempt(deadline),
         };
         Ok(CasWrite { mutation, condition: request.operation.condition().cloned(), ttl_ms, attempt })
+    }
+
+    fn attempt_of_sdk(&self, call: Invocation, route: &Route) -> Attempt {
+        let attempt = Attempt::of_sdk(call.id, self.clock.wall());
+        if !route.map.level.brings().distinct_first_attempts {
+            attempt
+        } else if call.is_retry {
+            attempt.with_id_of_retries()
+        } else {
+            attempt.with_own_id(self.consensus.random_id().0 as u32)
+        }
     }
 
     /// What the merged answers of a majority say, if it may be told (rules 3 and 12 of `src/quorum/cas/mod.rs`).

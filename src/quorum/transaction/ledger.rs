@@ -46,7 +46,8 @@ pub struct Entry {
     pub state: State,
     /// A hash of the request, which shows when its id is used for another one.
     pub fingerprint: [u8; 16],
-    /// Whether a client has chosen the token, and may repeat the request.
+    /// Whether a client has chosen the token, and the request may be a repeat. Of two requests that are not named, neither is a repeat
+    /// of the other. Those have the same token only if they are the first attempts of two calls of an AWS SDK that have the same hash.
     pub is_named: bool,
     /// Sorted. A record that was opened first gets an empty list once all keys are released.
     pub keys: Vec<Participant>,

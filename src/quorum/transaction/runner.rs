@@ -216,8 +216,10 @@ impl Runner {
         // No index lists the values in the holds of an attempt that has opened its record.
         let must_release = self.plan.awaits_releases || earlier.commit_stamp.is_none();
         let unreleased = earlier.unreleased(self.plan.token).filter(|_| must_release);
+        let is_repeat =
+            earlier.fingerprint == self.entry.fingerprint && (earlier.is_named || self.entry.is_named);
         let answer = match (earlier.state, unreleased) {
-            _ if earlier.fingerprint != self.entry.fingerprint => Answer::IdTaken,
+            _ if !is_repeat => Answer::IdTaken,
             (State::Committed(outcomes), Some((keys, release))) => {
                 return self.call(
                     Phase::Applying { outcomes, is_own: false },

@@ -8,7 +8,7 @@ pub const CAS_BATCH: usize = 64;
 pub const CAS_RECEIPTS: usize = 32;
 /// It also keeps all receipts of this many versions, because a busy key can have more than `CAS_RECEIPTS` writes in flight.
 pub const CAS_RECEIPT_VERSIONS: u64 = 4;
-/// It keeps this many instead for `CAS_TAKEOVER` after it has got another coordinator. That is enough for the writes of a very busy
+/// It keeps this many instead of `CAS_RECEIPTS` for `CAS_TAKEOVER` after it has got another coordinator. That is enough for the writes of a very busy
 /// key during the time in which a node finds a coordinator silent.
 pub const CAS_RECEIPTS_IN_DOUBT: usize = 1_024;
 /// It keeps this many while it is not known whether they are decided. Those that it drops then get into no annex, so there is room
@@ -24,6 +24,9 @@ pub const CAS_QUIET: Duration = Duration::from_secs(1);
 pub const CAS_PINNED_RECEIPTS: usize = 1_024;
 /// Beside those, it keeps the receipts of this many retries of AWS SDKs, which take 6 KB. A further one pushes the oldest out.
 pub const CAS_RETRIES: usize = 128;
+/// It also keeps the receipts of the latest so many first attempts of AWS SDKs for `REQUEST_MEMORY`, because a retry may come after a
+/// minute. Versions would be the wrong measure: each hold, release and trim of the outbox is one too.
+pub const CAS_SDK_RECEIPTS: usize = 4;
 /// A promise without a vote is kept at least this long, unless `CAS_PROMISES` newer ones come first.
 pub const CAS_PROMISE_LIFE: Duration = Duration::from_secs(10);
 /// The most promises in each of a node's two generations. Each has 48 bytes, and about as much for its place in a tree.

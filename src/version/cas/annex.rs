@@ -50,8 +50,8 @@ impl Annex {
     pub fn find(&self, topic: Topic) -> Option<CommandResult> {
         match topic {
             Topic::Outcome { id, fingerprint } => {
-                let is_named = |receipt: &&Receipt| receipt.id == id && receipt.fingerprint == fingerprint;
-                self.outcomes.iter().find(is_named).map(|receipt| CommandResult::of_receipt(receipt.outcome))
+                let is_named = |receipt: &&Receipt| receipt.answers(id) && receipt.fingerprint == fingerprint;
+                self.outcomes.iter().rfind(is_named).map(|receipt| CommandResult::of_receipt(receipt.outcome))
             }
             Topic::Details(outcome) => {
                 self.details.iter().find(|result| result.outcome == Ok(outcome)).cloned()

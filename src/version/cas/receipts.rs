@@ -13,9 +13,11 @@
 //!    The long reply goes into the annex of the version (`annex.rs`), and so does the outcome of a receipt that is dropped early.
 //! 5. An id that a node has made says when that node stops repeating it. After that time its receipt is dropped by rule 1, however
 //!    few the key has. So a key that is written every few seconds carries a few receipts, and not `CAS_RECEIPTS`. The same
-//!    holds for the first attempt of an AWS SDK, after `ANNEX_LIFE`.
+//!    holds for the first attempt of an AWS SDK after `ANNEX_LIFE`, unless it is among the latest `CAS_SDK_RECEIPTS` of these.
 //! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay pinned, and they don't count in
 //!    rule 2. So they are never refused, and cause no refusal of another write. Older ones are dropped by rules 1 and 4.
+//! 7. Two calls of an SDK can have the same hash, as after a fork. So from level 15 on, the id of each first attempt ends with a random
+//!    number, and that of a retry with zeros. A first attempt and a retry find each other's receipts, but two first attempts don't.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
@@ -30,7 +32,9 @@ use super::holder::Holder;
 use super::program_reply::ProgramReply;
 use crate::types::hash;
 use crate::types::ids::{LogId, Nonce, RequestId};
-use crate::types::limits::{ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, CAS_RETRIES, REQUEST_MEMORY};
+use crate::types::limits::{
+    ANNEX_LIFE, CAS_PINNED_RECEIPTS, CAS_RECEIPTS, CAS_RETRIES, CAS_SDK_RECEIPTS, REQUEST_MEMORY,
+};
 use crate::types::time::{ClockReading, WallMs, millis};
 use crate::version::hlc::Stamp;
 
@@ -40,7 +44,7 @@ const TIMED_ID: u128 = 0x51C5;
 const NODE_ID: u128 = 0x51C6;
 /// Later times, from the year 2248 on, show that an id has the two bytes only by chance.
 const TIME_BITS: u32 = 43;
-/// The first four bytes of the id of an AWS SDK's call. The rest is a hash that covers the request.
+/// The first four bytes of the id of an AWS SDK's call. A hash that covers the request follows, and then the number of rule 7.
 const SDK_ID: u128 = 0x51C7_51C7;
 
 /// The id of an SDK's call covers its request, so its receipt needs no fingerprint. That field says instead which attempt has
@@ -53,6 +57,11 @@ const BARRED: [u8; 4] = [2; 4];
 
 fn is_sdk_id(id: u128) -> bool {
     id >> 96 == SDK_ID
+}
+
+/// Replaces the last four bytes of an SDK's id (rule 7).
+fn with_number(id: u128, number: u32) -> u128 {
+    id & !u128::from(u32::MAX) | u128::from(number)
 }
 
 fn time_after(prefix: u128, id: u128) -> Option<WallMs> {
@@ -91,10 +100,20 @@ impl Attempt {
         Attempt { id, id_time, is_first }
     }
 
-    /// The first attempt of the AWS SDK's call that has this hash.
+    /// The first attempt of the AWS SDK's call that has this hash. Below level 15, all attempts of the call have its id.
     pub fn of_sdk(call: RequestId, now: WallMs) -> Attempt {
         let id = RequestId(SDK_ID << 96 | call.0 & ((1 << 96) - 1));
         Attempt { id, id_time: Some(now), is_first: true }
+    }
+
+    /// Gives an attempt of an SDK an id that no other first attempt has (rule 7).
+    pub fn with_own_id(self, random: u32) -> Attempt {
+        Attempt { id: RequestId(with_number(self.id.0, random.max(1))), ..self }
+    }
+
+    /// Gives an attempt of an SDK the id that all retries of its call share (rule 7).
+    pub fn with_id_of_retries(self) -> Attempt {
+        Attempt { id: RequestId(with_number(self.id.0, 0)), ..self }
     }
 
     pub fn is_of_sdk(self) -> bool {
@@ -253,6 +272,15 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// Whether an attempt with this id counts as a repeat of the write that has left this receipt (rule 7).
+    pub fn answers(&self, id: u128) -> bool {
+        self.id == id || (is_sdk_id(id) && (self.id == with_number(id, 0) || with_number(self.id, 0) == id))
+    }
+
+    fn is_unpinned_of_sdk(&self) -> bool {
+        is_sdk_id(self.id) && self.origin.id_time.is_some()
+    }
+
     fn is_of_retry(&self) -> bool {
         is_sdk_id(self.id) && matches!(self.fingerprint, RETRIED | BARRED)
     }
@@ -327,7 +355,7 @@ impl Receipts {
         fingerprint: [u8; 4],
         sent_in: Option<Serial>,
     ) -> Result<Option<Outcome>, Obstacle> {
-        if let Some(receipt) = self.kept.iter().find(|receipt| receipt.id == attempt.id.0) {
+        if let Some(receipt) = self.kept.iter().rfind(|receipt| receipt.answers(attempt.id.0)) {
             return match receipt.fingerprint {
                 BARRED if attempt.is_sdk_retry() => Ok(None),
                 BARRED if attempt.is_of_sdk() => Err(Obstacle::Forgotten),
@@ -369,15 +397,17 @@ impl Receipts {
         is_needed
     }
 
-    /// Step 1 of `retry.rs`: pins the outcome of an SDK's call, or a bar if it has no receipt.
+    /// Step 1 of `retry.rs`: pins the outcome of an SDK's call, or a bar if it has no receipt. If several calls have had this hash,
+    /// the latest counts.
     pub fn recall(&mut self, id: RequestId) -> Result<Outcome, Obstacle> {
-        let found = self.kept.iter().find(|receipt| receipt.id == id.0 && receipt.fingerprint != BARRED);
-        let Some(&Receipt { outcome, origin, .. }) = found else {
+        let found = self.kept.iter().rfind(|receipt| receipt.answers(id.0) && receipt.fingerprint != BARRED);
+        let Some(&Receipt { id: found_id, outcome, origin, .. }) = found else {
             self.pin_retry(id, BARRED, Outcome::Unchanged, self.serial);
             return Err(Obstacle::Forgotten);
         };
         // The receipt of the first attempt stays beside this copy, because rule 1 must notice when it is dropped.
-        self.pin_retry(id, RETRIED, outcome, origin.serial);
+        // The copy keeps that attempt's id. Otherwise it would answer the first attempt of another call.
+        self.pin_retry(RequestId(found_id), RETRIED, outcome, origin.serial);
         Ok(outcome)
     }
 
@@ -405,13 +435,21 @@ impl Receipts {
     }
 
     /// Keeps the pinned receipts, all of the latest `versions`, and at most the latest `count` others. Of those that nobody should
-    /// await any more it keeps fewer. Any numbers are safe. Returns the dropped receipts for which a sender may still wait.
+    /// await any more it keeps fewer, and the latest few of SDKs it keeps in any case (rule 5). Any numbers are safe.
+    /// Returns the dropped receipts for which a sender may still wait.
     pub fn trim_at(&mut self, now: WallMs, count: usize, versions: u64) -> Vec<Receipt> {
         self.unpin_oldest_retries(now);
         let mut left = self.kept.len() - self.pinned();
+        let mut later_of_sdks = self.kept.iter().filter(|receipt| receipt.is_unpinned_of_sdk()).count();
         let mut awaited = Vec::new();
         self.kept.retain(|receipt| {
             let origin = receipt.origin;
+            if receipt.is_unpinned_of_sdk() {
+                later_of_sdks -= 1;
+                if later_of_sdks < count.min(CAS_SDK_RECEIPTS) {
+                    return true;
+                }
+            }
             let is_recent = self.serial.0.saturating_sub(origin.serial.0) < versions;
             let Some(made) = origin.id_time.filter(|_| !is_recent) else { return true };
             let is_old = made.0.saturating_add(millis(ANNEX_LIFE)) < now.0;

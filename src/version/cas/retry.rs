@@ -1,6 +1,6 @@
 //! How the retry of an AWS SDK takes effect once. It needs level 14.
 //!
-//! All attempts of a call have the same id, but it does not say when the first one was sent. So rule 1 of the receipts would refuse
+//! All attempts of a call have the same hash, but it does not say when the first one was sent. So rule 1 of the receipts would refuse
 //! each retry on a busy key. Instead the first attempt is an ordinary timed one, and a retry takes three steps:
 //! 1. It *recalls* the id at the key's coordinator. Without a receipt, that leaves a *bar*, which refuses the first attempt from then
 //!    on. Otherwise that attempt could take effect after step 2, and its receipt be dropped before step 3.
@@ -13,6 +13,8 @@
 //! Caveats: a retry is never refused, so it takes effect again if the annex is gone. So does an attempt that is delayed until
 //! `CAS_RETRIES` later retries of the key have come, because a bar does not say which attempt has left it.
 //! A first attempt that changes nothing leaves no receipt, so its retry is judged anew.
+//! If two calls have the same hash, a retry of one can't be told from a retry of the other. It may be answered from the other's
+//! receipt, and its own bar or receipt stops the other's first attempt. So the DynamoDB port names no calls of SDKs whose ids can repeat.
 
 use super::command::CommandResult;
 use super::receipts::{Attempt, Obstacle};

@@ -1,11 +1,12 @@
 //! The attempts of one call of an AWS SDK, in each order, on a key that may drop its receipts at any moment.
 
 use quoral::types::ids::RequestId;
-use quoral::types::limits::{ANNEX_LIFE, CAS_RECEIPT_VERSIONS, CAS_RETRIES};
+use quoral::types::limits::{ANNEX_LIFE, CAS_RETRIES, CAS_SDK_RECEIPTS};
 use quoral::types::time::{ClockReading, Mono, WallMs, WallRange, millis};
 use quoral::version::cas::annex::{Annex, Topic};
 use quoral::version::cas::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
 use quoral::version::cas::draft::{Draft, Footing, Moment};
+use quoral::version::cas::holder::Release;
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::retry::{self, Next};
 use quoral::version::cas::version::CasVersion;
@@ -16,7 +17,18 @@ use super::*;
 /// The first attempt of a call that adds one.
 fn call(id: u128, now: WallMs) -> CasWrite {
     let mutation = Mutation::Add(Addition { amount: 1, min: None, max: None });
-    CasWrite { mutation, condition: None, ttl_ms: None, attempt: Attempt::of_sdk(RequestId(id), now) }
+    // The last four bytes of a hash don't tell calls apart.
+    let hash = RequestId(id << 32 | 9);
+    CasWrite { mutation, condition: None, ttl_ms: None, attempt: Attempt::of_sdk(hash, now) }
+}
+
+/// From level 15 on, each first attempt of a call has an id of its own.
+fn first_attempt(number: u32) -> Attempt {
+    call(1, WallMs(0)).attempt.with_own_id(number)
+}
+
+fn write_as(attempt: Attempt) -> Command {
+    Command::Write(CasWrite { attempt, ..call(0, WallMs(0)) })
 }
 
 #[derive(Clone, Default)]
@@ -54,8 +66,8 @@ impl Key {
 /// The next step of an attempt.
 #[derive(Clone)]
 enum Step {
-    Recall,
-    LookUp(CommandResult),
+    Recall(RequestId),
+    LookUp(RequestId, CommandResult),
     Write(Attempt),
 }
 
@@ -70,16 +82,17 @@ enum Fault {
 /// Takes a step, and returns the next one. All answers of retries must be the outcome of the one write.
 fn take(key: &mut Key, step: Step, fault: Fault) -> Result<Option<Step>, &'static str> {
     let write = call(1, WallMs(0));
-    let recall = Command::Recall(write.attempt.id);
     let answer = match step {
-        Step::Recall if fault == Fault::NoBar => return Ok(Some(Step::LookUp(key.clone().run(&recall)))),
-        Step::Recall => return Ok(Some(Step::LookUp(key.run(&recall)))),
-        Step::LookUp(mut recalled) => {
+        Step::Recall(id) if fault == Fault::NoBar => {
+            return Ok(Some(Step::LookUp(id, key.clone().run(&Command::Recall(id)))));
+        }
+        Step::Recall(id) => return Ok(Some(Step::LookUp(id, key.run(&Command::Recall(id))))),
+        Step::LookUp(id, mut recalled) => {
             if recalled.outcome == Err(Obstacle::Forgotten) && fault != Fault::NoAnnex {
-                let topic = Topic::outcome_of(write.attempt.id, write.fingerprint());
+                let topic = Topic::outcome_of(id, write.fingerprint());
                 recalled = key.annex.find(topic).unwrap_or(recalled);
             }
-            match retry::next(write.attempt.id, recalled) {
+            match retry::next(id, recalled) {
                 Next::Write(attempt) => return Ok(Some(Step::Write(attempt))),
                 Next::Answer(result) => result.outcome,
             }
@@ -116,22 +129,68 @@ fn explore(key: &Key, attempts: &[Step], fault: Fault) -> Result<u64, &'static s
 }
 
 /// The first attempt, its repeat by its node, and two retries.
-fn all_orders(fault: Fault) -> Result<u64, &'static str> {
-    let first = call(1, WallMs(0)).attempt;
+fn all_orders(first: Attempt, retry: RequestId, fault: Fault) -> Result<u64, &'static str> {
     let repeat = Attempt { is_first: false, ..first };
-    explore(&Key::default(), &[Step::Write(first), Step::Write(repeat), Step::Recall, Step::Recall], fault)
+    let attempts = [Step::Write(first), Step::Write(repeat), Step::Recall(retry), Step::Recall(retry)];
+    explore(&Key::default(), &attempts, fault)
+}
+
+/// The first attempt and the id of the retries: at level 14, at level 15, and if the level rises between them.
+fn ids() -> [(Attempt, RequestId); 3] {
+    let shared = call(1, WallMs(0)).attempt;
+    let of_retries = shared.with_id_of_retries().id;
+    [(shared, shared.id), (shared.with_own_id(7), of_retries), (shared, of_retries)]
 }
 
 #[test]
 fn a_call_takes_effect_once_and_no_retry_is_refused() {
-    let orders = all_orders(Fault::None).expect("no fault");
-    assert!(orders > 1_000, "{orders} orders prove little");
+    for (first, retry) in ids() {
+        let orders = all_orders(first, retry, Fault::None).expect("no fault");
+        assert!(orders > 1_000, "{orders} orders prove little");
+    }
 }
 
 #[test]
 fn a_call_takes_effect_twice_without_the_bar_or_the_annex() {
-    assert_eq!(all_orders(Fault::NoBar), Err("twice"));
-    assert_eq!(all_orders(Fault::NoAnnex), Err("twice"));
+    for (first, retry) in ids() {
+        assert_eq!(all_orders(first, retry, Fault::NoBar), Err("twice"));
+        assert_eq!(all_orders(first, retry, Fault::NoAnnex), Err("twice"));
+    }
+}
+
+#[test]
+fn each_first_attempt_takes_effect_although_their_calls_have_one_hash() {
+    let mut key = Key::default();
+    let outcomes = [1, 2].map(|number| key.run(&write_as(first_attempt(number))).outcome);
+    assert_eq!(key.count(), 2);
+
+    // A node's repeat gets the outcome of its own attempt, and a retry gets the latest one.
+    assert_eq!(key.run(&write_as(Attempt { is_first: false, ..first_attempt(1) })).outcome, outcomes[0]);
+    assert_eq!(key.run(&Command::Recall(first_attempt(1).with_id_of_retries().id)).outcome, outcomes[1]);
+    key.run(&write_as(first_attempt(3)));
+    assert_eq!(key.count(), 3);
+}
+
+#[test]
+fn the_annex_has_no_outcome_for_another_first_attempt() {
+    let mut key = Key::default();
+    key.run(&write_as(first_attempt(1)));
+    key.drop_receipts();
+    let fingerprint = call(0, key.now).fingerprint();
+    let is_known =
+        |number| key.annex.find(Topic::outcome_of(first_attempt(number).id, fingerprint)).is_some();
+    assert_eq!([1, 2].map(is_known), [true, false]);
+}
+
+#[test]
+fn versions_without_a_write_of_an_sdk_push_no_first_attempt_out() {
+    let mut key = Key::default();
+    let outcome = key.run(&write_as(first_attempt(1))).outcome;
+    for _ in 0..20 {
+        key.now.0 += millis(ANNEX_LIFE);
+        key.run(&Command::Release(Release::of_nobody()));
+    }
+    assert_eq!(key.run(&Command::Recall(first_attempt(1).with_id_of_retries().id)).outcome, outcome);
 }
 
 #[test]
@@ -152,7 +211,7 @@ fn a_key_keeps_the_receipts_of_its_latest_retries_only() {
 }
 
 #[test]
-fn a_key_that_is_seldom_written_keeps_the_first_attempts_of_its_latest_versions_only() {
+fn a_key_that_is_seldom_written_keeps_its_latest_first_attempts_only() {
     let mut key = Key::default();
     for id in 0..20 {
         key.now.0 += millis(ANNEX_LIFE);
@@ -160,7 +219,7 @@ fn a_key_that_is_seldom_written_keeps_the_first_attempts_of_its_latest_versions_
     }
     let is_known =
         |id: &u128| key.clone().run(&Command::Recall(call(*id, key.now).attempt.id)).outcome.is_ok();
-    assert_eq!((0..20).filter(is_known).count() as u64, CAS_RECEIPT_VERSIONS);
+    assert_eq!((0..20).filter(is_known).count(), CAS_SDK_RECEIPTS);
 }
 
 #[test]

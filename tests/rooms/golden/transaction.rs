@@ -49,7 +49,7 @@ fn entry(words: &[&str]) -> Entry {
             other => panic!("not a state: {other}"),
         },
         fingerprint: [words.contains(&"other-request").into(); 16],
-        is_named: true,
+        is_named: !words.contains(&"unnamed"),
         keys: if words.contains(&"finished") { Vec::new() } else { KEYS.map(participant).into() },
         runner: node("n1"),
         began: WallMs(0),

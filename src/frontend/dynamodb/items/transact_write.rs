@@ -167,6 +167,7 @@ impl TransactWrite {
             actions,
             request_id: self.request_id.or(call.invocation.map(|call| call.id)),
             is_id_final: false,
+            is_first_of_sdk: self.request_id.is_none() && call.invocation.is_some_and(|call| !call.is_retry),
             timeout: TIMEOUT_DEFAULT,
         };
         let done = call.node.transact(&call.caller, request.validate(call.node.value_limit())?).await;

@@ -108,7 +108,7 @@ async fn run_job(job: Result<Job, ApiError>, call: &Call) -> Result<Done, ApiErr
 /// The SDK does not repeat one statement of a batch. The program does, as a new call, if it hears that nothing was applied.
 fn counting_earlier_attempts(error: ApiError, call: &Call) -> ApiError {
     let is_undecided = matches!(error.kind, ErrorType::Throttling | ErrorType::ServiceUnavailable);
-    if is_undecided && call.invocation.is_some_and(|call| call.is_retry) {
+    if is_undecided && call.is_retry {
         let text = "An earlier attempt of this batch may have applied the statement";
         return ErrorType::InternalServerError.with(format!("{text}: {}", error.message));
     }

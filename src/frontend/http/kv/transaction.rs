@@ -38,6 +38,7 @@ pub async fn write(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem
         timeout: call.timeout()?,
         actions: rows(call.clone(), json, "actions", action).await?,
         is_id_final: true,
+        is_first_of_sdk: false,
     };
     let are_adds: Vec<_> =
         request.actions.iter().map(|action| matches!(action.mutation, Mutation::Add(_))).collect();

@@ -41,6 +41,7 @@ const PARTS_OF_TIME: u32 = 10;
 type AnyRunner = Box<dyn Machine<Event = Event, Effect = Effect> + Send>;
 
 /// An action that was checked against the cluster map.
+#[derive(Clone)]
 pub struct Part {
     pub route: Route,
     pub action: Action,
@@ -70,6 +71,7 @@ pub struct Amending {
 pub struct Naming {
     pub request_id: Option<RequestId>,
     pub is_id_final: bool,
+    pub is_first_of_sdk: bool,
 }
 
 struct Driver {
@@ -127,10 +129,15 @@ async fn check_disks(
     }
 }
 
+/// Whether nothing was applied because the token has the record of another transaction.
+pub fn is_id_taken(failure: &Failure) -> bool {
+    matches!(&failure.cause, Cause::Invalid(invalid) if invalid.field == "request_id")
+}
+
 pub async fn run(
     consensus: &Arc<Consensus>,
     parts: Vec<Part>,
-    Naming { request_id, is_id_final }: Naming,
+    Naming { request_id, is_id_final, is_first_of_sdk }: Naming,
     amending: Option<Amending>,
     deadline: Mono,
 ) -> Result<Decided, Failure> {
@@ -155,7 +162,7 @@ pub async fn run(
         attempt: AttemptId::first(consensus.maps.env.random()),
         state: State::Open,
         fingerprint: fingerprint(&parts),
-        is_named: request_id.is_some(),
+        is_named: request_id.is_some() && !is_first_of_sdk,
         keys,
         runner: consensus.maps.me,
         began: clock.wall(),

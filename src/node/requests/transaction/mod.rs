@@ -96,15 +96,23 @@ impl Coordinator {
         request: Permitted<TransactRequest>,
         held: Option<HeldKeys>,
     ) -> Result<TransactDone, Failure> {
-        let (TransactRequest { actions, request_id, is_id_final, timeout }, permit) = request.into_parts();
+        let (TransactRequest { actions, request_id, is_id_final, is_first_of_sdk, timeout }, permit) =
+            request.into_parts();
         let deadline = self.clock.mono() + timeout;
         let parts: Vec<Part> =
             actions.into_iter().map(|action| self.part(permit, action)).collect::<Result<_, _>>()?;
         if let Some(HeldKeys(commit)) = held {
             return commit(parts.into_iter().map(|part| part.action).collect()).await;
         }
-        let decided =
-            driver::run(&self.consensus, parts, Naming { request_id, is_id_final }, None, deadline).await;
+        let spare = if is_first_of_sdk { Some(parts.clone()) } else { None };
+        let naming = Naming { request_id, is_id_final, is_first_of_sdk };
+        let mut decided = driver::run(&self.consensus, parts, naming, None, deadline).await;
+        // Another call of an SDK has had the same hash, so this one needs a token of its own.
+        if let Some(parts) = spare
+            && decided.as_ref().is_err_and(driver::is_id_taken)
+        {
+            decided = Box::pin(driver::run(&self.consensus, parts, Naming::default(), None, deadline)).await;
+        }
         done_of(&self.metrics.transactions, decided)
     }
 

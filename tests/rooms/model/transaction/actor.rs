@@ -154,9 +154,9 @@ impl Actor {
             attempt: AttemptId(100 * self.node.0),
             state: State::Open,
             fingerprint: [0; 16],
-            // Without a repeat, the record is deleted as early as it can be.
+            // Without a repeat, the record is deleted as early as it can be. One of two runners stays named, or neither would repeat the other.
             is_named: self.setup.roles.starts_with(&[Role::Transact; 2])
-                && !self.breaks(Rule::RefusalAsksLedger),
+                && !(self.breaks(Rule::RefusalAsksLedger) && self.node == NodeId(1)),
             keys: vec![participant(0), participant(1)],
             runner: self.node,
             began: WallMs(0),
