@@ -20,7 +20,8 @@ def start():
 
 @pytest.fixture(scope="session")
 def cluster(start):
-    with start() as running:
+    """It refuses what Amazon refuses. `test_lenient.py` has what works by default."""
+    with start(variables=["QUORAL_DYNAMODB_STRICT=true"]) as running:
         yield running
 
 

@@ -44,7 +44,8 @@ fn evaluate(text: &str, parameter: &str, kind: Kind) {
 
 pub fn run(data: &[u8]) {
     for operation in &OPERATIONS {
-        let _ = operation.parse(data);
+        let _ = operation.parse(data, false);
+        let _ = operation.parse(data, true);
     }
     if let Ok(item) = Item::from_json(data) {
         check_round_trip(&item);

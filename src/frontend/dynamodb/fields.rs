@@ -46,12 +46,16 @@ pub struct Field<'a> {
     /// Where it is, as Amazon's errors say it: `keySchema.1.member.keyType`.
     path: String,
     pub json: &'a str,
+    /// The setting `dynamodb.strict`.
+    pub is_strict: bool,
 }
 
 /// The members of an object that were not taken yet.
 pub struct Fields<'a> {
     path: String,
     members: Vec<(String, &'a str)>,
+    /// The setting `dynamodb.strict`.
+    pub is_strict: bool,
 }
 
 /// Takes the first members of an object, or the first elements of an array with empty names, and skips the rest.
@@ -133,7 +137,12 @@ impl<'a> Field<'a> {
     pub fn body(body: &'a [u8]) -> Result<Field<'a>, BadInput> {
         let json =
             str::from_utf8(body).map_err(|_| BadInput::Malformed("The request is not UTF-8".into()))?;
-        Ok(Field { path: String::new(), json })
+        Ok(Field { path: String::new(), json, is_strict: false })
+    }
+
+    /// Sets `is_strict` for this value and all that are in it.
+    pub fn with_strictness(self, is_strict: bool) -> Field<'a> {
+        Field { is_strict, ..self }
     }
 
     fn malformed(&self, error: &serde_json::Error) -> BadInput {
@@ -172,6 +181,11 @@ impl<'a> Field<'a> {
         let text: String = self.parse()?;
         self.check_range("length", text.chars().count() as i64, 1..=most as i64)?;
         Ok(text)
+    }
+
+    /// A text whose length is checked only if the request is strict.
+    pub fn short_text_if_strict(self, most: usize) -> Result<String, BadInput> {
+        if self.is_strict { self.short_text(most) } else { self.text() }
     }
 
     pub fn flag(self) -> Result<bool, BadInput> {
@@ -216,7 +230,11 @@ impl<'a> Field<'a> {
     pub fn first_elements(&self, most: usize) -> Result<Vec<Field<'a>>, BadInput> {
         let elements = serde_json::Deserializer::from_str(self.json).deserialize_seq(First(most + 1));
         let elements = elements.map_err(|error| self.malformed(&error))?;
-        let field = |(at, (_, json))| Field { path: format!("{}.{at}.member", self.path), json };
+        let field = |(at, (_, json))| Field {
+            path: format!("{}.{at}.member", self.path),
+            json,
+            is_strict: self.is_strict,
+        };
         Ok((1_usize..).zip(elements).map(field).collect())
     }
 
@@ -242,7 +260,7 @@ impl<'a> Field<'a> {
     pub fn entries(self, most: usize) -> Result<Vec<(String, Field<'a>)>, BadInput> {
         let entry = |(name, json): (String, &'a str)| {
             let path = format!("{}.{}.member", self.path, echo(&name));
-            (name, Field { path, json })
+            (name, Field { path, json, is_strict: self.is_strict })
         };
         Ok(self.members(most)?.into_iter().map(entry).collect())
     }
@@ -260,7 +278,7 @@ impl<'a> Fields<'a> {
     fn of(field: Field<'a>) -> Result<Fields<'a>, BadInput> {
         let mut members = field.members(PARAMETERS_MAX)?;
         members.retain(|(_, json)| *json != "null");
-        Ok(Fields { path: field.path, members })
+        Ok(Fields { path: field.path, members, is_strict: field.is_strict })
     }
 
     pub fn refuse_left_out(&self) -> Result<(), BadInput> {
@@ -288,7 +306,7 @@ impl<'a> Fields<'a> {
 
     pub fn take(&mut self, name: &'static str) -> Option<Field<'a>> {
         let (_, json) = self.members.extract_if(.., |(given, _)| given == name).last()?;
-        Some(Field { path: self.path_of(name), json })
+        Some(Field { path: self.path_of(name), json, is_strict: self.is_strict })
     }
 
     pub fn required(&mut self, name: &'static str) -> Result<Field<'a>, BadInput> {

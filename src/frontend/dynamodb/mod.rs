@@ -12,6 +12,8 @@
 //! 3. A node fetches the newest cluster map before it says that a table is missing. So all nodes know a table that one has reported.
 //! 4. A request never reaches a later table with the same name. Writes carry the id of their table, and reads check it afterwards.
 //! 5. A node keeps no state between the pages of a query or a scan. Any node computes the position from `LastEvaluatedKey`.
+//! 6. What a release has accepted keeps working. If Amazon refuses such a request, it is refused only with the setting `dynamodb.strict`,
+//!    which each of its fields carries as `is_strict`. The statements of PartiQL have always been strict.
 
 mod answer;
 mod call;

@@ -157,8 +157,9 @@ impl Operation {
             .with(format!("Quoral does not support the operation {name:?}: {advice}")))
     }
 
-    pub fn parse(&self, body: &[u8]) -> Result<Request, BadInput> {
-        Field::body(body)?.object(self.read)
+    /// `is_strict` is the setting `dynamodb.strict`.
+    pub fn parse(&self, body: &[u8], is_strict: bool) -> Result<Request, BadInput> {
+        Field::body(body)?.with_strictness(is_strict).object(self.read)
     }
 }
 

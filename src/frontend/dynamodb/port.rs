@@ -46,6 +46,7 @@ const STRANGERS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED),
 pub struct PortSettings {
     pub origins: Origins,
     pub has_encrypted_disks: bool,
+    pub is_strict: bool,
 }
 
 /// The log gets at most so many unknown outcomes in each period. A node that loses its majority can have thousands at once.
@@ -194,7 +195,8 @@ impl Port {
             return Err(ErrorType::ServiceUnavailable.with("This node is starting"));
         }
         let mut admitted = self.admission.enter(client, operation.reads).ok_or_else(overloaded)?;
-        let request = parsing(json.len(), move || operation.parse(&json)).await?;
+        let is_strict = self.settings.is_strict;
+        let request = parsing(json.len(), move || operation.parse(&json, is_strict)).await?;
         let reads = operation.reads.or(request.reads);
         if reads != operation.reads {
             // Only the parsed statement shows that this call reads. So it is admitted again, with memory for its answer.

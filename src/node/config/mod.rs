@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 63] = {
+const KEYS: [Key; 64] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -159,6 +159,12 @@ const KEYS: [Key; 63] = {
             "encrypted_disks",
             "your statement that the disks are encrypted, which lets tables enable SSESpecification; Quoral itself encrypts nothing that it stores",
             |c| c.dynamodb.encrypted_disks.to_string(),
+        ),
+        key(
+            "dynamodb",
+            "strict",
+            "whether to refuse requests that work here but not at Amazon; set it to test programs that will run there",
+            |c| c.dynamodb.strict.to_string(),
         ),
         key("bootstrap", "cluster", "name of the cluster", |c| quote(&c.bootstrap.cluster)),
         key("bootstrap", "partitions", "number of partitions, a power of two; can't be changed later", |c| {

@@ -63,6 +63,8 @@ pub struct DynamodbConfig {
     pub cors_origins: Vec<String>,
     /// Whether the operator has stated that the disks are encrypted.
     pub encrypted_disks: bool,
+    /// Whether requests that Amazon refuses are refused, although they would work here.
+    pub strict: bool,
 }
 
 /// The front end for Redis clients.

@@ -126,6 +126,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         listen: optional_port(values, "dynamodb.listen"),
         cors_origins: values.texts("dynamodb.cors_origins", security::origin),
         encrypted_disks: values.flag("dynamodb.encrypted_disks").unwrap_or(false),
+        strict: values.flag("dynamodb.strict").unwrap_or(false),
     };
     let config = Config {
         node: node?,

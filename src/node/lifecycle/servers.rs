@@ -87,6 +87,7 @@ pub async fn bind(
     let dynamodb_settings = dynamodb::PortSettings {
         origins: dynamodb::Origins(config.dynamodb.cors_origins.clone()),
         has_encrypted_disks: config.dynamodb.encrypted_disks,
+        is_strict: config.dynamodb.strict,
     };
     Ok(Ports {
         client: for_clients(

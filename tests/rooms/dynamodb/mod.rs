@@ -46,7 +46,7 @@ fn parse(kind: Kind, text: &str) -> Result<Expressions, BadInput> {
     let values = Some(values).filter(|values| !values.is_empty());
     let body =
         json!({ format!("{kind:?}Expression"): text, "ExpressionAttributeValues": values }).to_string();
-    Field::body(body.as_bytes())?.object(|fields| Expressions::read(fields, &[kind]))
+    Field::body(body.as_bytes())?.with_strictness(true).object(|fields| Expressions::read(fields, &[kind]))
 }
 
 #[track_caller]

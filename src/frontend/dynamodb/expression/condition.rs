@@ -6,10 +6,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::parser::{
-    Parser, UPDATE_FUNCTIONS, check_operator_count, misplaced_function, needs_path, wrong_count,
-    wrong_operand,
-};
+use super::parser::{Parser, UPDATE_FUNCTIONS, misplaced_function, needs_path, wrong_count, wrong_operand};
 use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test, compare, length};
 use crate::dynamodb::error::{BadInput, echo};
 use crate::dynamodb::limits::IN_OPERANDS;
@@ -91,7 +88,7 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Condition, BadInput> {
     if !yard.waiting.is_empty() {
         return Err(parser.syntax_error());
     }
-    check_operator_count(yard.steps.len())?;
+    parser.check_operator_count(yard.steps.len())?;
     Ok(Condition(yard.steps))
 }
 
@@ -125,7 +122,10 @@ fn test(parser: &mut Parser<'_>, yard: &mut Yard) -> Result<Test, BadInput> {
         if comparison(parser).is_some() {
             return Err(misplaced(function.name()));
         }
-        return checked(Test { subject: arguments.remove(0), operator: function, arguments });
+        return checked(
+            Test { subject: arguments.remove(0), operator: function, arguments },
+            parser.is_strict(),
+        );
     }
     let subject = operand(parser)?;
     // In `(a) = :v`, the bracket turns out to enclose only the operand.
@@ -153,7 +153,7 @@ fn test(parser: &mut Parser<'_>, yard: &mut Yard) -> Result<Test, BadInput> {
         }
         _ => vec![operand(parser)?],
     };
-    checked(Test { subject, operator, arguments })
+    checked(Test { subject, operator, arguments }, parser.is_strict())
 }
 
 fn operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
@@ -231,7 +231,7 @@ pub fn takes_arguments(operator: Operator, count: usize) -> bool {
 }
 
 /// Refuses a test that is wrong for any item.
-pub fn checked(test: Test) -> Result<Test, BadInput> {
+pub fn checked(test: Test, is_strict: bool) -> Result<Test, BadInput> {
     let Test { subject, operator, arguments } = &test;
     let name = operator.name();
     if *operator == Operator::In && arguments.len() > IN_OPERANDS {
@@ -251,23 +251,24 @@ pub fn checked(test: Test) -> Result<Test, BadInput> {
              operator: {name}, first operand: {path}"
         )));
     }
-    if let Some(wrong) =
-        test.operands().filter_map(type_of).find(|given| !operand_types(*operator).contains(given))
-    {
+    let typed = test.operands().filter(|operand| is_strict || operand.constant().is_some());
+    if let Some(wrong) = typed.filter_map(type_of).find(|given| !operand_types(*operator).contains(given)) {
         return Err(wrong_operand(name, wrong));
     }
     match (operator, &arguments[..]) {
         (Operator::Exists | Operator::NotExists, _) if !matches!(subject, Operand::Path(_)) => {
             return Err(needs_path(name));
         }
-        (Operator::HasType, [type_name]) => check_type_name(type_name)?,
+        (Operator::HasType, [type_name]) if is_strict || type_name.constant().is_some() => {
+            check_type_name(type_name)?
+        }
         (Operator::Between, [Operand::Value(low), Operand::Value(high)]) => check_bounds(low, high)?,
         _ => {}
     }
     Ok(test)
 }
 
-/// The second operand of `attribute_type` must be a constant.
+/// At Amazon, the second operand of `attribute_type` must be a constant.
 fn check_type_name(operand: &Operand) -> Result<(), BadInput> {
     let all = || format!("{{{}}}", TYPES.join(","));
     let Some(Value::Scalar(Scalar::String(name))) = operand.constant() else {

@@ -81,8 +81,9 @@ pub fn conditions(
     connective: Option<&str>,
     room: &mut Room,
 ) -> Result<Option<Condition>, BadInput> {
+    let is_strict = field.is_strict;
     let entries = field.entries(ATTRIBUTES_MAX)?;
-    if connective.is_some() && entries.len() == 1 {
+    if is_strict && connective.is_some() && entries.len() == 1 {
         return Err(BadInput::new(
             "ConditionalOperator can only be used when Filter or Expected has two or more elements",
         ));
@@ -103,19 +104,25 @@ fn test(path: &Path, operator: Operator, values: Vec<Arc<Value>>) -> Step {
     Step::Test(Test { subject: Operand::Path(path.clone()), operator, arguments })
 }
 
-/// Refuses values that don't fit the `ComparisonOperator` with this name. The rules are stricter than those of expressions.
-fn check_values(name: &str, operator: Operator, values: &[Arc<Value>]) -> Result<(), BadInput> {
+/// Refuses values that don't fit the `ComparisonOperator` with this name. Amazon's rules are stricter than those of expressions.
+fn check_values(
+    name: &str,
+    operator: Operator,
+    values: &[Arc<Value>],
+    is_strict: bool,
+) -> Result<(), BadInput> {
     if !takes_arguments(operator, values.len()) {
         return Err(BadInput::parameter(format!(
             "Invalid number of argument(s) for the {name} ComparisonOperator"
         )));
     }
     let Some(first) = values.first().map(|value| value.type_name()) else { return Ok(()) };
-    if values.iter().any(|value| value.type_name() != first) {
+    let may_differ = !is_strict && operator == Operator::In;
+    if !may_differ && values.iter().any(|value| value.type_name() != first) {
         return Err(BadInput::parameter("AttributeValues inside AttributeValueList must be of same type"));
     }
     let types: &[&str] = match operator {
-        Operator::In | Operator::Contains => &["S", "N", "B", "BOOL", "NULL"],
+        Operator::In | Operator::Contains if is_strict => &["S", "N", "B", "BOOL", "NULL"],
         _ => operand_types(operator),
     };
     if !types.contains(&first) {
@@ -132,11 +139,20 @@ fn check_values(name: &str, operator: Operator, values: &[Arc<Value>]) -> Result
 }
 
 /// Takes the `ComparisonOperator`, and compares the attribute with `values`.
-fn compared(path: &Path, fields: &mut Fields<'_>, values: Vec<Arc<Value>>) -> Result<Vec<Step>, BadInput> {
+fn compared(
+    path: &Path,
+    fields: &mut Fields<'_>,
+    mut values: Vec<Arc<Value>>,
+    room: &mut Room,
+) -> Result<Vec<Step>, BadInput> {
     let name = fields.required("ComparisonOperator")?.choice(&OPERATORS.map(|(name, _)| name))?;
     let (_, operator) =
         OPERATORS.into_iter().find(|(known, _)| *known == name).expect("it was chosen from these");
-    check_values(name, operator, &values)?;
+    // Amazon has the member `Value` only in `Expected`, which has taken it by now.
+    if !fields.is_strict && values.is_empty() && takes_arguments(operator, 1) {
+        values.extend(fields.optional("Value", |field| room.value(field))?);
+    }
+    check_values(name, operator, &values, fields.is_strict)?;
     let mut steps = vec![test(path, operator, values)];
     if name == "NOT_CONTAINS" {
         // Unlike `NOT contains(…)`, this does not hold for a missing attribute.
@@ -149,7 +165,7 @@ fn compared(path: &Path, fields: &mut Fields<'_>, values: Vec<Arc<Value>>) -> Re
 pub fn comparison(path: &Path, fields: &mut Fields<'_>, room: &mut Room) -> Result<Vec<Step>, BadInput> {
     let values = fields
         .optional("AttributeValueList", |list| list.list(0..=IN_OPERANDS, |field| room.value(field)))?;
-    compared(path, fields, values.unwrap_or_default())
+    compared(path, fields, values.unwrap_or_default(), room)
 }
 
 /// An entry of `KeyConditions`.
@@ -172,7 +188,7 @@ pub fn expectation(path: &Path, fields: &mut Fields<'_>, room: &mut Room) -> Res
     let problem = match (exists, value) {
         (_, Some(_)) if has_list => "Value and AttributeValueList cannot be used together",
         (Some(_), _) if has_operator => "Exists and ComparisonOperator cannot be used together",
-        (None, Some(value)) if has_operator => return compared(path, fields, vec![value]),
+        (None, Some(value)) if has_operator => return compared(path, fields, vec![value], room),
         (None, None) if has_operator => return comparison(path, fields, room),
         _ if has_list => "AttributeValueList can only be used with a ComparisonOperator",
         (None | Some(true), Some(value)) => return Ok(vec![test(path, Operator::Equal, vec![value])]),

@@ -155,7 +155,7 @@ impl Expressions {
                 expressions.translate(kind, field, connective, &mut placeholders)?;
             }
         }
-        if connective.is_some() && expressions.condition.is_none() {
+        if fields.is_strict && connective.is_some() && expressions.condition.is_none() {
             return Err(BadInput::new("ConditionalOperator cannot be used without Filter or Expected"));
         }
         placeholders.check_all_used()?;
@@ -164,6 +164,9 @@ impl Expressions {
 
     fn parse(&mut self, kind: Kind, text: &str, placeholders: &mut Placeholders) -> Result<(), BadInput> {
         let parser = &mut Parser::new(text, placeholders)?;
+        if parser.is_strict() || kind != Kind::Update {
+            parser.check_brackets()?;
+        }
         match kind {
             Kind::Projection => self.projection = Some(Projection::new(parser.list(Parser::path)?)?),
             Kind::Update => self.update = Some(update::parse(parser)?),

@@ -25,7 +25,7 @@ pub struct Parser<'a> {
     tokens: Vec<Range<usize>>,
     /// The number of tokens that were taken.
     position: usize,
-    /// The words that are no names in this kind of expression.
+    /// The words that are no names in this kind of expression, if it is strict. All but `REMOVE` are reserved words anyway.
     pub keywords: &'static [&'static str],
     placeholders: &'a mut Placeholders,
 }
@@ -53,15 +53,6 @@ fn tokenize(text: &str) -> Vec<Range<usize>> {
 
 fn is_among(token: &str, keywords: &[&str]) -> bool {
     keywords.iter().any(|keyword| token.eq_ignore_ascii_case(keyword))
-}
-
-pub fn check_operator_count(count: usize) -> Result<(), BadInput> {
-    if count > OPERATORS {
-        return Err(BadInput::new(format!(
-            "The expression contains too many operators; operator count: {count}"
-        )));
-    }
-    Ok(())
 }
 
 pub fn wrong_operand(operator: &str, type_name: &str) -> BadInput {
@@ -101,13 +92,25 @@ impl<'a> Parser<'a> {
         if tokens.is_empty() {
             return Err(BadInput::new("The expression can not be empty;"));
         }
-        let parser = Parser { text, tokens, position: 0, keywords: &[], placeholders };
-        parser.check_brackets()?;
-        Ok(parser)
+        Ok(Parser { text, tokens, position: 0, keywords: &[], placeholders })
+    }
+
+    pub fn is_strict(&self) -> bool {
+        self.placeholders.is_strict
+    }
+
+    /// Without this check, only the length of an expression limits its operators.
+    pub fn check_operator_count(&self, count: usize) -> Result<(), BadInput> {
+        if self.is_strict() && count > OPERATORS {
+            return Err(BadInput::new(format!(
+                "The expression contains too many operators; operator count: {count}"
+            )));
+        }
+        Ok(())
     }
 
     /// Refuses a group that has nothing in it but another group. Brackets without a partner are left to the grammar.
-    fn check_brackets(&self) -> Result<(), BadInput> {
+    pub fn check_brackets(&self) -> Result<(), BadInput> {
         let begins_list = |opened: usize| {
             let before = opened.checked_sub(1).map_or("", |at| self.peek(at));
             before.starts_with(is_word_character) && !is_among(before, &BEFORE_GROUPS)
@@ -201,7 +204,7 @@ impl<'a> Parser<'a> {
         let name = if token.starts_with('#') {
             self.placeholders.name(token)?
         } else if !token.starts_with(|first: char| first.is_ascii_alphabetic())
-            || is_among(token, self.keywords)
+            || (self.is_strict() && is_among(token, self.keywords))
         {
             return Err(self.syntax_error());
         } else if RESERVED.contains(token.to_ascii_lowercase().as_str()) {

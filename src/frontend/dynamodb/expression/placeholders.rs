@@ -22,6 +22,8 @@ pub struct Placeholders {
     values: BTreeMap<String, (Arc<Value>, usize)>,
     unused: BTreeSet<String>,
     pub room: Room,
+    /// The setting `dynamodb.strict`.
+    pub is_strict: bool,
 }
 
 pub fn is_word_character(character: char) -> bool {
@@ -87,7 +89,7 @@ fn definitions<'a>(
         return Err(BadInput::new(format!("{parameter} must not be empty")));
     }
     for (key, _) in &entries {
-        if key.len() > PLACEHOLDER_BYTES {
+        if fields.is_strict && key.len() > PLACEHOLDER_BYTES {
             return Err(BadInput::new(format!(
                 "{parameter} contains invalid key: The expression attribute map contains a key that is too long; size of key: {}",
                 key.len()
@@ -124,7 +126,7 @@ impl Placeholders {
             values.insert(key, weighed);
         }
         let unused = names.keys().chain(values.keys()).cloned().collect();
-        Ok(Placeholders { names, values, unused, room: Room::default() })
+        Ok(Placeholders { names, values, unused, room: Room::default(), is_strict: fields.is_strict })
     }
 
     pub fn name(&mut self, key: &str) -> Result<String, BadInput> {

@@ -1,9 +1,6 @@
 //! Parses update expressions.
 
-use super::parser::{
-    Parser, UPDATE_FUNCTIONS, check_operator_count, misplaced_function, needs_path, wrong_count,
-    wrong_operand,
-};
+use super::parser::{Parser, UPDATE_FUNCTIONS, misplaced_function, needs_path, wrong_count, wrong_operand};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::limits::NESTING;
 use crate::dynamodb::update::{Action, Function, Term, Update};
@@ -26,7 +23,7 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Update, BadInput> {
         actions.extend(parser.list(|parser| Ok((parser.path()?, action(section, parser)?)))?);
     }
     let update = Update::new(actions)?;
-    check_operator_count(update.terms().filter(|term| matches!(term, Term::Function(_))).count())?;
+    parser.check_operator_count(update.terms().filter(|term| matches!(term, Term::Function(_))).count())?;
     Ok(update)
 }
 
@@ -55,10 +52,10 @@ fn action(section: &str, parser: &mut Parser<'_>) -> Result<Action, BadInput> {
     )))
 }
 
-/// An operand, or two with `+` or `-` between them. A sum may stand in brackets, but it is never an operand.
+/// An operand, or two with `+` or `-` between them. A sum may stand in brackets, but at Amazon it is never an operand.
 fn sum(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
     let left = operand_or(sum, parser, depth)?;
-    if matches!(left.last(), Some(Term::Function(Function::Plus | Function::Minus))) {
+    if parser.is_strict() && matches!(left.last(), Some(Term::Function(Function::Plus | Function::Minus))) {
         return Ok(left);
     }
     match ["+", "-"].into_iter().find(|sign| parser.accept(sign)) {
@@ -68,7 +65,8 @@ fn sum(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
 }
 
 fn operand(parser: &mut Parser<'_>, depth: usize) -> Result<Vec<Term>, BadInput> {
-    operand_or(operand, parser, depth)
+    let in_brackets = if parser.is_strict() { operand } else { sum };
+    operand_or(in_brackets, parser, depth)
 }
 
 /// A value, a path, the call of a function, or brackets around what `in_brackets` reads.

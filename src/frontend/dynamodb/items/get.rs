@@ -35,6 +35,7 @@ pub struct GetOptions {
     pub filter: Option<Arc<Condition>>,
     pub is_consistent: bool,
     pub capacity: Option<CapacityDetail>,
+    pub is_strict: bool,
 }
 
 pub struct Found {
@@ -78,10 +79,13 @@ impl GetOptions {
     ) -> Result<GetOptions, BadInput> {
         let projection = Expressions::read(fields, &[Kind::Projection])?.projection;
         let shape = projection.map(Shape::Projection).map(Arc::new);
-        Ok(GetOptions { shape, filter: None, is_consistent: true, capacity })
+        Ok(GetOptions { shape, filter: None, is_consistent: true, capacity, is_strict: fields.is_strict })
     }
 
     pub fn check(&self, schema: &Table) -> Result<(), BadInput> {
+        if !self.is_strict {
+            return Ok(());
+        }
         check_key_paths(schema, self.shape.iter().flat_map(|shape| shape.paths()))
     }
 

@@ -96,7 +96,11 @@ impl Entry {
             "Update" => {
                 let update = update.ok_or_else(|| fields.missing("UpdateExpression"))?;
                 size.expressions += update.memory();
-                Intent::Update { key: read_key(fields.required("Key")?)?, update }
+                Intent::Update {
+                    key: read_key(fields.required("Key")?)?,
+                    update,
+                    is_strict: fields.is_strict,
+                }
             }
             _ if condition.is_none() => return Err(fields.missing("ConditionExpression")),
             _ => Intent::Check { key: read_key(fields.required("Key")?)? },

@@ -41,6 +41,7 @@ pub enum Intent {
     Update {
         key: Item,
         update: Update,
+        is_strict: bool,
     },
     Check {
         key: Item,
@@ -79,7 +80,7 @@ fn check_update(update: &Update, schema: &Table) -> Result<(), BadInput> {
             .key
             .check_indexable(&Vec::from_iter(constants).into(), Origin::Constant { index: &index.name })?;
     }
-    check_key_paths(schema, update.paths())
+    Ok(())
 }
 
 impl Intent {
@@ -115,9 +116,12 @@ impl Intent {
             Intent::Put { json, outline } => Ok((schema.admit(&outline)?, Change::Put(json))),
             Intent::Delete { key } => Ok((schema.key.key_named(&key)?, Change::Delete)),
             Intent::Check { key } => Ok((schema.key.key_named(&key)?, Change::Keep)),
-            Intent::Update { key, update } => {
+            Intent::Update { key, update, is_strict } => {
                 schema.key.key_named(&key)?;
                 check_update(&update, schema)?;
+                if is_strict {
+                    check_key_paths(schema, update.paths())?;
+                }
                 let index_keys = schema.indexes.iter().flat_map(|index| index.key.pairs());
                 let index_keys =
                     index_keys.filter(|key| key.names().any(|name| update.touches(name))).collect();
@@ -223,7 +227,11 @@ impl WriteItem {
         let Expressions { update, condition, .. } =
             Expressions::read(fields, &[Kind::Update, Kind::Condition])?;
         let update = update.unwrap_or_default();
-        Ok(WriteItem { options, intent: Intent::Update { key, update }, condition })
+        Ok(WriteItem {
+            options,
+            intent: Intent::Update { key, update, is_strict: fields.is_strict },
+            condition,
+        })
     }
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {

@@ -76,7 +76,7 @@ fn predicate(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadIn
     if let Some(operator) = FUNCTIONS.into_iter().find(|function| parser.accept_call(function.name())) {
         let mut arguments = parser.list(operand)?;
         parser.expect(")")?;
-        steps.push(Step::Test(checked(Test { subject: arguments.remove(0), operator, arguments })?));
+        steps.push(Step::Test(checked(Test { subject: arguments.remove(0), operator, arguments }, true)?));
         return Ok(());
     }
     let subject = operand(parser)?;
@@ -88,7 +88,7 @@ fn predicate(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadIn
         None if is_about_type => type_test(parser)?,
         None => membership(parser)?,
     };
-    steps.push(Step::Test(checked(Test { subject, operator, arguments })?));
+    steps.push(Step::Test(checked(Test { subject, operator, arguments }, true)?));
     if is_negated {
         steps.push(Step::Not);
     }

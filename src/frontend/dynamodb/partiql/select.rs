@@ -58,7 +58,13 @@ impl Select {
             clause.attributes().all(|name| key.get(name).is_some()) && clause.holds(key)
         };
         let filter = self.clause.filter(|clause| !keys.iter().all(|key| is_met(clause, key))).map(Arc::new);
-        GetOptions { shape: self.columns.map(Shape::Columns).map(Arc::new), filter, is_consistent, capacity }
+        GetOptions {
+            shape: self.columns.map(Shape::Columns).map(Arc::new),
+            filter,
+            is_consistent,
+            capacity,
+            is_strict: true,
+        }
     }
 
     fn plan(&self, table: &Table, paging: &Paging) -> Result<Plan, BadInput> {
@@ -122,6 +128,7 @@ impl Select {
             limit,
             is_consistent,
             capacity,
+            is_strict: true,
         };
         search.check_paths(&table.schema)?;
         let page = search.collect(further, call, &table).await?;

@@ -45,7 +45,7 @@ impl Write {
             }
             Write::Update { update, clause, .. } => {
                 let key = single_key(&clause, schema)?.ok_or_else(needs_key)?;
-                (Intent::Update { key, update }, Some(clause))
+                (Intent::Update { key, update, is_strict: true }, Some(clause))
             }
             Write::Delete { mut clause, .. } => {
                 let key = single_key(&clause, schema)?.ok_or_else(needs_key)?;

@@ -27,6 +27,7 @@ pub struct Search {
     pub limit: u64,
     pub is_consistent: bool,
     pub capacity: Option<CapacityDetail>,
+    pub is_strict: bool,
 }
 
 pub enum Extent {
@@ -172,6 +173,7 @@ impl Search {
             select: Select::of(select, expressions.projection, parameter, index.is_some())?,
             index,
             limit: limit.map_or(u64::MAX, i64::unsigned_abs),
+            is_strict: fields.is_strict,
             is_consistent: fields.optional("ConsistentRead", Field::flag)?.unwrap_or(false),
             capacity: CapacityDetail::of(capacity),
         })
@@ -193,8 +195,11 @@ impl Search {
         self.filter.iter().flat_map(Condition::paths)
     }
 
-    /// Refuses paths that lead into a key, or to an attribute that the index can't deliver.
+    /// If the search is strict, this refuses paths that lead into a key, or to an attribute that the index does not project.
     pub fn check_paths(&self, table: &Table) -> Result<(), BadInput> {
+        if !self.is_strict {
+            return Ok(());
+        }
         check_key_paths(table, self.selected().chain(self.filtered()))?;
         let Some(index) = self.index_in(table)? else { return Ok(()) };
         let name = &index.name;
@@ -216,7 +221,7 @@ impl Search {
         Ok(())
     }
 
-    /// Refuses what Amazon refuses, although some of it would work here. So a program that passes its tests here also runs there.
+    /// Refuses what Amazon refuses, although some of it would work here.
     pub(super) fn check(&self, table: &Table) -> Result<(), BadInput> {
         let index = self.index_in(table)?;
         self.check_paths(table)?;

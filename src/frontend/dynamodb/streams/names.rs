@@ -54,13 +54,17 @@ pub fn view_name(view: StreamView) -> &'static str {
     }
 }
 
-/// Reads `StreamSpecification`. `None` switches the stream off. Tools then still send the view type of the earlier stream.
-pub fn read_specification(field: Field<'_>) -> Result<Option<StreamView>, BadInput> {
+/// Reads `StreamSpecification`. `Some(None)` switches the stream off. Tools then still send the view type of the earlier stream.
+/// `None` leaves the stream as it is.
+pub fn read_specification(field: Field<'_>) -> Result<Option<Option<StreamView>>, BadInput> {
     field.object(|fields| {
-        if !fields.required("StreamEnabled")?.flag()? {
+        if !fields.is_strict && !fields.has("StreamEnabled") {
             return Ok(None);
         }
+        if !fields.required("StreamEnabled")?.flag()? {
+            return Ok(Some(None));
+        }
         let name = fields.required("StreamViewType")?.choice(&VIEWS.map(view_name))?;
-        Ok(VIEWS.into_iter().find(|view| view_name(*view) == name))
+        Ok(Some(VIEWS.into_iter().find(|view| view_name(*view) == name)))
     })
 }

@@ -2,14 +2,14 @@
 
 use super::key_schema;
 use crate::dynamodb::error::BadInput;
-use crate::dynamodb::limits::KEY_NAME_BYTES;
+use crate::dynamodb::limits::{KEY_NAME_BYTES, PROJECTED_ATTRIBUTES};
 use crate::dynamodb::table::{Capacity, Table, TableIndex, Units};
 use crate::frontend::dynamodb::fields::{Field, Fields};
 use crate::frontend::dynamodb::streams::names::read_specification;
 use crate::ring::histories::StreamView;
 use crate::types::attribute::KeyAttribute;
 
-/// The `NonKeyAttributes` of one index.
+/// Amazon's limit on the `NonKeyAttributes` of one index.
 const NON_KEY_ATTRIBUTES: usize = 20;
 const UNITS_MAX: i64 = 1_000_000_000_000;
 /// As a maximum of `OnDemandThroughput`, this means none.
@@ -53,7 +53,7 @@ impl Settings {
             capacity: capacity(fields)?,
             is_protected: fields.optional("DeletionProtectionEnabled", Field::flag)?,
             class,
-            stream: fields.optional("StreamSpecification", read_specification)?,
+            stream: fields.optional("StreamSpecification", read_specification)?.flatten(),
         })
     }
 }
@@ -72,16 +72,17 @@ fn refuse_left_out(fields: &Fields<'_>) -> Result<(), BadInput> {
 fn units(fields: &mut Fields<'_>, names: &UnitNames, least: i64) -> Result<Option<Units>, BadInput> {
     let UnitNames { parameter, read, write } = *names;
     let Some(field) = fields.take(parameter) else { return Ok(None) };
+    let is_strict = fields.is_strict;
     let units = field.object(|fields| {
         let mut number = |name| match fields.optional(name, |field| field.integer(least..=i64::MAX))? {
-            Some(number) if number == 0 || number > UNITS_MAX => {
+            Some(number) if is_strict && (number == 0 || number > UNITS_MAX) => {
                 Err(BadInput::new(format!("Given value {number} for {name} is out of bounds")))
             }
             number => Ok(number),
         };
         Ok(Units { read: number(read)?, write: number(write)? })
     })?;
-    if units == Units::default() {
+    if is_strict && units == Units::default() {
         return Err(BadInput::parameter(format!("{parameter} must have {read}, {write}, or both")));
     }
     Ok(Some(units))
@@ -152,9 +153,9 @@ pub fn check_billing(table: &Table, is_provisioned: bool) -> Result<(), BadInput
 
 fn projected(fields: &mut Fields<'_>) -> Result<Option<Vec<String>>, BadInput> {
     let kind = fields.optional("ProjectionType", |field| field.choice(&["ALL", "INCLUDE", "KEYS_ONLY"]))?;
-    let others = fields.optional("NonKeyAttributes", |field| {
-        field.list(1..=NON_KEY_ATTRIBUTES, |name| name.short_text(KEY_NAME_BYTES))
-    })?;
+    let most = if fields.is_strict { NON_KEY_ATTRIBUTES } else { PROJECTED_ATTRIBUTES };
+    let others = fields
+        .optional("NonKeyAttributes", |field| field.list(1..=most, |name| name.short_text(KEY_NAME_BYTES)))?;
     match (kind, others) {
         (None, _) => Err(BadInput::parameter("Unknown ProjectionType: null")),
         (Some("ALL"), None) => Ok(None),

@@ -20,7 +20,7 @@ struct Element {
 }
 
 fn attribute_name(fields: &mut Fields<'_>) -> Result<String, BadInput> {
-    fields.required("AttributeName")?.short_text(KEY_NAME_BYTES)
+    fields.required("AttributeName")?.short_text_if_strict(KEY_NAME_BYTES)
 }
 
 /// A list as Amazon's errors show it.
@@ -37,8 +37,10 @@ pub fn definitions(field: Field<'_>) -> Result<Vec<KeyAttribute>, BadInput> {
         };
         Ok(KeyAttribute { name: attribute_name(fields)?, kind })
     };
+    let is_strict = field.is_strict;
     let definitions = field.list(0..=DEFINITIONS_MAX, |field| field.object(definition))?;
-    if BTreeSet::from_iter(definitions.iter().map(|known| &known.name)).len() < definitions.len() {
+    if is_strict && BTreeSet::from_iter(definitions.iter().map(|known| &known.name)).len() < definitions.len()
+    {
         return Err(BadInput::new("Cannot have two attributes with the same name"));
     }
     Ok(definitions)

@@ -24,9 +24,10 @@ pub fn read(field: Field<'_>) -> Result<BTreeMap<String, String>, BadInput> {
     let tag = |fields: &mut Fields<'_>| {
         Ok((fields.required("Key")?.short_text(TAG_KEY_CHARS)?, fields.required("Value")?.text()?))
     };
+    let is_strict = field.is_strict;
     let mut tags = BTreeMap::new();
     for (key, value) in field.list(0..=TAGS, |field| field.object(tag))? {
-        if tags.contains_key(&key) {
+        if is_strict && tags.contains_key(&key) {
             let problem =
                 format!("Duplicate Tag Keys provided as input: Duplicate Tag Key found {}", echo(&key));
             return Err(BadInput::parameter(problem));
@@ -63,7 +64,8 @@ impl TagChange {
 
     pub fn untag(fields: &mut Fields<'_>) -> Result<TagChange, BadInput> {
         let table = resource(fields)?;
-        let removed = fields.required("TagKeys")?.list(0..=TAGS, |key| key.short_text(TAG_KEY_CHARS))?;
+        let removed =
+            fields.required("TagKeys")?.list(0..=TAGS, |key| key.short_text_if_strict(TAG_KEY_CHARS))?;
         Ok(TagChange { table, added: BTreeMap::new(), removed })
     }
 

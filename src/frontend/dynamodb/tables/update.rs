@@ -20,6 +20,7 @@ pub struct UpdateTable {
     /// `Some(None)` switches it off.
     encryption: Option<Option<Encryption>>,
     index_updates: Vec<IndexUpdate>,
+    is_strict: bool,
 }
 
 enum IndexUpdate {
@@ -90,7 +91,9 @@ impl UpdateTable {
             None => Vec::new(),
         };
         let mut names = BTreeSet::new();
-        if let Some(twice) = index_updates.iter().map(IndexUpdate::name).find(|name| !names.insert(*name)) {
+        if fields.is_strict
+            && let Some(twice) = index_updates.iter().map(IndexUpdate::name).find(|name| !names.insert(*name))
+        {
             return Err(BadInput::parameter(format!(
                 "Only one global secondary index update per index is allowed simultaneously. Index: {twice}"
             )));
@@ -103,7 +106,7 @@ impl UpdateTable {
                  or ReplicaUpdates is required",
             ));
         }
-        Ok(UpdateTable { name, settings, encryption, index_updates })
+        Ok(UpdateTable { name, settings, encryption, index_updates, is_strict: fields.is_strict })
     }
 
     fn apply(&self, table: &mut Table) -> Result<(), ApiError> {
@@ -128,7 +131,9 @@ impl UpdateTable {
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
         encryption::check(&call, self.encryption.as_ref().and_then(Option::as_ref))?;
-        if self.index_updates.iter().filter(|update| !matches!(update, IndexUpdate::Update(..))).count() > 1 {
+        let created_or_deleted =
+            self.index_updates.iter().filter(|update| !matches!(update, IndexUpdate::Update(..)));
+        if self.is_strict && created_or_deleted.count() > 1 {
             return Err(ErrorType::LimitExceeded.with(
                 "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table",
             ));
