@@ -66,6 +66,13 @@ pub fn sort_key(numbers: NumberKeys, typed: &Bytes) -> Bytes {
     stored
 }
 
+/// The stored form of the start or the end of a scan. Also prints the remark, if there is one.
+pub fn bound(numbers: NumberKeys, typed: &Bytes) -> Bytes {
+    let (stored, remark) = numbers.bound(typed);
+    tell(remark.as_deref());
+    stored
+}
+
 fn tell(remark: Option<&str>) {
     if let Some(remark) = remark {
         output::note(format!("quoral: {remark}"));

@@ -166,8 +166,8 @@ impl ScanArgs {
 
 fn use_stored_keys(request: &mut proto::ScanRequest, numbers: NumberKeys) {
     request.key = numbers.partition_key(&request.key);
-    request.start = number_keys::sort_key(numbers, &request.start);
-    request.end = number_keys::sort_key(numbers, &request.end);
+    request.start = number_keys::bound(numbers, &request.start);
+    request.end = number_keys::bound(numbers, &request.end);
     if numbers.has_sort_numbers() && !request.prefix.is_empty() {
         output::note(
             "quoral: the sort keys of this table are numbers, and --prefix compares their stored form; use --start and --end",

@@ -103,6 +103,21 @@ impl NumberKeys {
         (typed.clone(), remark)
     }
 
+    /// Like [`NumberKeys::sort_key`], for the start or the end of a range. A bound need not be a whole stored form, so each whole number
+    /// has two meanings here.
+    pub fn bound(self, typed: &Bytes) -> (Bytes, Option<String>) {
+        let (stored, remark) = self.sort_key(typed);
+        let is_whole_number = typed.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-');
+        if stored == typed || !is_whole_number {
+            return (stored, remark);
+        }
+        let text = excerpt(typed);
+        let remark = format!(
+            "the bound {text} is read as a number, not as the beginning of a stored form; write {text}.0 to avoid this note"
+        );
+        (stored, Some(remark))
+    }
+
     pub fn named(self, typed: Key) -> Result<NamedKey, Invalid> {
         let (sort, remark) = self.sort_key(typed.sort_key());
         let sort_number = self.sort_number(&sort);

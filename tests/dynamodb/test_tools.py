@@ -8,7 +8,7 @@ import subprocess
 from decimal import Decimal
 
 import pytest
-from nodes import PATIENCE, wait_until
+from nodes import PATIENCE, Cluster, wait_until
 from tables import Table, index, typed
 
 LONG = "12345678901234567890.123456789012345678"
@@ -146,6 +146,15 @@ def test_a_number_names_its_item(cluster, numbered):
     found = page_data(cluster, f"key?keyspace={numbered.name}&key=-1&sort=9")
     assert any(replica["version"] != "none" for replica in found["replicas"]) and found["remark"] is None
     assert "write 150019.0" in page_data(cluster, f"key?keyspace={numbered.name}&key=-1&sort=150019")["remark"]
+
+
+@pytest.mark.parametrize(("bound", "has_note"), [("1500", True), ("-4", True), ("1500.0", False), ("1e3", False)])
+def test_a_scan_says_that_a_whole_number_is_no_part_of_a_stored_form(
+    cluster: Cluster, numbered: Table, bound: str, has_note: bool
+) -> None:
+    for option in ("--start", "--end"):
+        ended = cluster.run("scan", "-1", option, bound, "--keyspace", numbered.name)
+        assert ended.stdout and (f"the bound {bound} is read as a number" in ended.stderr) == has_note
 
 
 def test_programs_get_the_stored_form_and_people_the_number(cluster, numbered):
