@@ -34,7 +34,7 @@ use self::index::{IndexView, QueryPage, QueryRequest};
 pub use self::operation::Operation;
 pub use self::requests::{
     ConditionalDone, ExplainRequest, GetDone, GetRequest, Idempotency, Invocation, LeftOut, ScanEntry,
-    ScanPage, ScanRequest, WriteDone, WriteRequest,
+    ScanPage, ScanRequest, Sending, WriteDone, WriteRequest,
 };
 use self::restore::{RestoreError, RestoreRequest, RestoreView};
 use self::top::ClusterTop;

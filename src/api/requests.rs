@@ -67,8 +67,16 @@ pub struct Idempotency {
 pub struct Invocation {
     /// A hash of the call's name and its request.
     pub id: RequestId,
-    /// Whether the SDK has sent the call before.
-    pub is_retry: bool,
+    pub sending: Sending,
+}
+
+/// What the headers of an attempt say about earlier attempts of its call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sending {
+    First,
+    Retry,
+    /// Only the id can show that the call was sent before. So an earlier attempt with that id answers this one.
+    Unknown,
 }
 
 impl Idempotency {

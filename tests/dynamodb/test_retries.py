@@ -119,6 +119,27 @@ def test_each_first_attempt_is_another_call_unless_a_retry_has_overtaken_it(
         assert table.get(pk="a")["n"] == calls, operation
 
 
+@pytest.mark.parametrize(
+    ("agent", "numbers"),
+    [
+        pytest.param("aws-sdk-ruby3/3.211.0 ua/2.1", (0, 1, 2), id="ruby counts from 0"),
+        pytest.param("aws-sdk-ruby3/3.240.0 ua/2.1", (1, 2, 3), id="ruby counts from 1"),
+        pytest.param("aws-sdk-ruby3/3.211.0 ua/2.1", (None, None, None), id="ruby in legacy mode"),
+        pytest.param("shop/1.0", (None, None, None), id="another client that does not count"),
+    ],
+)
+def test_a_retry_counts_once_although_its_headers_do_not_mark_it(
+    cluster: Cluster, table: Table, agent: str, numbers: tuple[int | None, ...]
+) -> None:
+    for operation, request in writes_of_one(table).items():
+        table.put(pk="a", n=0)
+        call = Call(cluster, operation, **request)
+        for number in numbers:
+            count = {} if number is None else {"amz-sdk-request": f"attempt={number}; max=3"}
+            assert cluster.post({**call.headers, "User-Agent": agent, **count}, call.body) == (200, ""), operation
+        assert table.get(pk="a")["n"] == 1, operation
+
+
 def test_one_of_many_workers_with_the_same_ids_gets_a_lock(cluster: Cluster, table: Table) -> None:
     lock = {"TableName": table.name, "Item": typed(pk="lock"), "ConditionExpression": "attribute_not_exists(pk)"}
     for call in (Call(cluster, "PutItem", **lock), Call(cluster, "TransactWriteItems", TransactItems=[{"Put": lock}])):

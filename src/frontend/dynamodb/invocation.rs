@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::call::parsing;
 use super::signature::text;
-use crate::api::Invocation;
+use crate::api::{Invocation, Sending};
 use crate::types::hash;
 use crate::types::ids::RequestId;
 
@@ -23,20 +23,30 @@ const PHP_RETRIES: &str = "aws-sdk-retry";
 /// versions for Java. A retry could get the outcome of another call, and its write would be lost. So each attempt is applied, as at Amazon.
 const SDKS_WITH_REPEATING_IDS: [&str; 4] =
     ["aws-sdk-cpp/", "aws-sdk-java/", "aws-sdk-kotlin/", "aws-sdk-rust/"];
+/// Some versions of this SDK count attempts from 0 and others from 1, so `attempt=1` may be a retry. Its ids never repeat.
+const RUBY_SDK: &str = "aws-sdk-ruby";
 
-fn may_repeat_ids(headers: &HeaderMap) -> bool {
+fn is_sent_by(headers: &HeaderMap, sdks: &[&str]) -> bool {
     // A program can put any bytes of its own before the name of the SDK.
     let agents = headers.get_all(header::USER_AGENT).iter();
     let mut agents = agents.map(|agent| String::from_utf8_lossy(agent.as_bytes()));
-    agents.any(|agent| SDKS_WITH_REPEATING_IDS.iter().any(|sdk| agent.contains(sdk)))
+    agents.any(|agent| sdks.iter().any(|sdk| agent.contains(sdk)))
+}
+
+fn may_repeat_ids(headers: &HeaderMap) -> bool {
+    is_sent_by(headers, &SDKS_WITH_REPEATING_IDS)
 }
 
 /// Whether the client says that it has sent this call before.
-pub fn is_retry(headers: &HeaderMap) -> bool {
+pub fn sending(headers: &HeaderMap) -> Sending {
     let attempt = text(headers, ATTEMPT).split(';').find_map(|part| part.trim().strip_prefix("attempt="));
     let retries = text(headers, PHP_RETRIES).split('/').next();
-    let number = |digits: Option<&str>| digits.and_then(|digits| digits.parse::<u32>().ok()).unwrap_or(0);
-    number(attempt) > 1 || number(retries) > 0
+    let number = |digits: Option<&str>| digits.and_then(|digits| digits.parse::<u32>().ok());
+    match (number(attempt), number(retries)) {
+        (Some(2..), _) | (_, Some(1..)) => Sending::Retry,
+        (Some(1), _) | (_, Some(0)) if !is_sent_by(headers, &[RUBY_SDK]) => Sending::First,
+        _ => Sending::Unknown,
+    }
 }
 
 /// `None` if the client does not name its calls, or may give two of them the same name.
@@ -51,5 +61,5 @@ pub async fn of(headers: &HeaderMap, operation: &str, body: &Bytes) -> Option<In
     let body = body.clone();
     let hash =
         parsing(body.len(), move || hash::Hasher::new().update(head.as_bytes()).update(&body).finish());
-    Some(Invocation { id: RequestId(u128::from_be_bytes(hash.await)), is_retry: is_retry(headers) })
+    Some(Invocation { id: RequestId(u128::from_be_bytes(hash.await)), sending: sending(headers) })
 }

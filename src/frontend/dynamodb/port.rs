@@ -23,7 +23,7 @@ use super::error::{ApiError, ErrorType};
 use super::invocation;
 use super::operations::Operation;
 use super::signature::{Claim, TARGET, text};
-use crate::api::TableHandler;
+use crate::api::{Sending, TableHandler};
 use crate::dynamodb::limits::MESSAGE_BYTES;
 use crate::frontend::admission::{CallAdmission, hold_parts, overloaded};
 use crate::frontend::http::body::{BodyLimits, RequestBody};
@@ -188,7 +188,7 @@ impl Port {
                 None => invocation::of(&head.headers, operation.name, &json).await,
                 Some(_) => None,
             },
-            is_retry: invocation::is_retry(&head.headers),
+            is_retry: invocation::sending(&head.headers) == Sending::Retry,
         };
         permit.keep();
         if self.node.is_starting() {

@@ -14,7 +14,8 @@ use super::context::{client_context, context_of_stamp};
 use super::items;
 use super::read_driver::Repairs;
 use crate::api::{
-    ConditionalDone, GetDone, GetRequest, Idempotency, Invocation, Operation, WriteDone, WriteRequest,
+    ConditionalDone, GetDone, GetRequest, Idempotency, Invocation, Operation, Sending, WriteDone,
+    WriteRequest,
 };
 use crate::node::consensus::holds::throttled;
 use crate::quorum::page::RecordPage;
@@ -162,7 +163,9 @@ impl Coordinator {
         deadline: Mono,
     ) -> Result<CommandResult, Failure> {
         let WriteRequest { key, idempotency, .. } = request;
-        if write.attempt.is_of_sdk() && idempotency.invocation.is_some_and(|call| call.is_retry) {
+        if write.attempt.is_of_sdk()
+            && idempotency.invocation.is_some_and(|call| call.sending == Sending::Retry)
+        {
             let recalled = Box::pin(self.consensus.recall(route, key, &write, deadline)).await?;
             match retry::next(write.attempt.id, recalled) {
                 Next::Answer(result) => return Ok(result),
@@ -257,12 +260,10 @@ impl Coordinator {
 
     fn attempt_of_sdk(&self, call: Invocation, route: &Route) -> Attempt {
         let attempt = Attempt::of_sdk(call.id, self.clock.wall());
-        if !route.map.level.brings().distinct_first_attempts {
-            attempt
-        } else if call.is_retry {
-            attempt.with_id_of_retries()
-        } else {
+        if call.sending == Sending::First && route.map.level.brings().distinct_first_attempts {
             attempt.with_own_id(self.consensus.random_id().0 as u32)
+        } else {
+            attempt
         }
     }
 

@@ -16,8 +16,9 @@
 //!    holds for the first attempt of an AWS SDK after `ANNEX_LIFE`, unless it is among the latest `CAS_SDK_RECEIPTS` of these.
 //! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay pinned, and they don't count in
 //!    rule 2. So they are never refused, and cause no refusal of another write. Older ones are dropped by rules 1 and 4.
-//! 7. Two calls of an SDK can have the same hash, as after a fork. So from level 15 on, the id of each first attempt ends with a random
-//!    number, and that of a retry with zeros. A first attempt and a retry find each other's receipts, but two first attempts don't.
+//! 7. Two calls of an SDK can have the same hash, as after a fork. So from level 15 on, an attempt that is surely the first has its
+//!    *own id*, which ends with a random number. All others have the *shared id*, which is the same at each level. An own id and the
+//!    shared one find each other's receipts, but two own ids don't.
 //!
 //! Caveat: after an id from a clock that is far ahead, rule 1 refuses all repeats without a receipt, until the key has dropped
 //! nothing for ten minutes. First attempts are not affected.
@@ -44,8 +45,10 @@ const TIMED_ID: u128 = 0x51C5;
 const NODE_ID: u128 = 0x51C6;
 /// Later times, from the year 2248 on, show that an id has the two bytes only by chance.
 const TIME_BITS: u32 = 43;
-/// The first four bytes of the id of an AWS SDK's call. A hash that covers the request follows, and then the number of rule 7.
+/// The first four bytes of the shared id of an AWS SDK's call. Twelve bytes of a hash that covers the request follow.
 const SDK_ID: u128 = 0x51C7_51C7;
+/// The same for an own id (rule 7). The first eight of those twelve bytes follow, and then a random number.
+const OWN_SDK_ID: u128 = 0x51C7_51C8;
 
 /// The id of an SDK's call covers its request, so its receipt needs no fingerprint. That field says instead which attempt has
 /// written the receipt. This value stands for the first attempt.
@@ -56,12 +59,12 @@ const RETRIED: [u8; 4] = [1; 4];
 const BARRED: [u8; 4] = [2; 4];
 
 fn is_sdk_id(id: u128) -> bool {
-    id >> 96 == SDK_ID
+    matches!(id >> 96, SDK_ID | OWN_SDK_ID)
 }
 
-/// Replaces the last four bytes of an SDK's id (rule 7).
-fn with_number(id: u128, number: u32) -> u128 {
-    id & !u128::from(u32::MAX) | u128::from(number)
+/// The part of the hash that all ids of an SDK's call have (rule 7).
+fn call_of(id: u128) -> u64 {
+    (id >> 32) as u64
 }
 
 fn time_after(prefix: u128, id: u128) -> Option<WallMs> {
@@ -94,13 +97,13 @@ impl Attempt {
         Attempt { id, id_time: Some(now), is_first: true }
     }
 
-    /// The attempt of a client that has chosen its id. One random id in four billion begins like that of an SDK, and gets another bit.
+    /// The attempt of a client that has chosen its id. One random id in two billion begins like that of an SDK, and gets another bit.
     pub fn of_client(id: RequestId, id_time: Option<WallMs>, is_first: bool) -> Attempt {
         let id = if is_sdk_id(id.0) { RequestId(id.0 ^ (1 << 96)) } else { id };
         Attempt { id, id_time, is_first }
     }
 
-    /// The first attempt of the AWS SDK's call that has this hash. Below level 15, all attempts of the call have its id.
+    /// The first attempt of the AWS SDK's call that has this hash, with the shared id (rule 7).
     pub fn of_sdk(call: RequestId, now: WallMs) -> Attempt {
         let id = RequestId(SDK_ID << 96 | call.0 & ((1 << 96) - 1));
         Attempt { id, id_time: Some(now), is_first: true }
@@ -108,12 +111,8 @@ impl Attempt {
 
     /// Gives an attempt of an SDK an id that no other first attempt has (rule 7).
     pub fn with_own_id(self, random: u32) -> Attempt {
-        Attempt { id: RequestId(with_number(self.id.0, random.max(1))), ..self }
-    }
-
-    /// Gives an attempt of an SDK the id that all retries of its call share (rule 7).
-    pub fn with_id_of_retries(self) -> Attempt {
-        Attempt { id: RequestId(with_number(self.id.0, 0)), ..self }
+        let id = RequestId(OWN_SDK_ID << 96 | u128::from(call_of(self.id.0)) << 32 | u128::from(random));
+        Attempt { id, ..self }
     }
 
     pub fn is_of_sdk(self) -> bool {
@@ -274,7 +273,10 @@ pub struct Receipt {
 impl Receipt {
     /// Whether an attempt with this id counts as a repeat of the write that has left this receipt (rule 7).
     pub fn answers(&self, id: u128) -> bool {
-        self.id == id || (is_sdk_id(id) && (self.id == with_number(id, 0) || with_number(self.id, 0) == id))
+        match (self.id >> 96, id >> 96) {
+            (SDK_ID, OWN_SDK_ID) | (OWN_SDK_ID, SDK_ID) => call_of(self.id) == call_of(id),
+            _ => self.id == id,
+        }
     }
 
     fn is_unpinned_of_sdk(&self) -> bool {

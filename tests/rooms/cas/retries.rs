@@ -135,11 +135,10 @@ fn all_orders(first: Attempt, retry: RequestId, fault: Fault) -> Result<u64, &'s
     explore(&Key::default(), &attempts, fault)
 }
 
-/// The first attempt and the id of the retries: at level 14, at level 15, and if the level rises between them.
-fn ids() -> [(Attempt, RequestId); 3] {
+/// The first attempt at level 14 and at level 15, with the id of the retries. That is the same at both levels.
+fn ids() -> [(Attempt, RequestId); 2] {
     let shared = call(1, WallMs(0)).attempt;
-    let of_retries = shared.with_id_of_retries().id;
-    [(shared, shared.id), (shared.with_own_id(7), of_retries), (shared, of_retries)]
+    [(shared, shared.id), (shared.with_own_id(7), shared.id)]
 }
 
 #[test]
@@ -166,7 +165,7 @@ fn each_first_attempt_takes_effect_although_their_calls_have_one_hash() {
 
     // A node's repeat gets the outcome of its own attempt, and a retry gets the latest one.
     assert_eq!(key.run(&write_as(Attempt { is_first: false, ..first_attempt(1) })).outcome, outcomes[0]);
-    assert_eq!(key.run(&Command::Recall(first_attempt(1).with_id_of_retries().id)).outcome, outcomes[1]);
+    assert_eq!(key.run(&Command::Recall(call(1, key.now).attempt.id)).outcome, outcomes[1]);
     key.run(&write_as(first_attempt(3)));
     assert_eq!(key.count(), 3);
 }
@@ -190,7 +189,7 @@ fn versions_without_a_write_of_an_sdk_push_no_first_attempt_out() {
         key.now.0 += millis(ANNEX_LIFE);
         key.run(&Command::Release(Release::of_nobody()));
     }
-    assert_eq!(key.run(&Command::Recall(first_attempt(1).with_id_of_retries().id)).outcome, outcome);
+    assert_eq!(key.run(&Command::Recall(call(1, key.now).attempt.id)).outcome, outcome);
 }
 
 #[test]

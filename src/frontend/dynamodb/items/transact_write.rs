@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::get::read_key;
 use super::transaction::{self, Consumed, Reason};
 use super::write::{COLLECTION_METRICS, Intent, ON_FAILURE, decoded};
+use crate::api::Sending;
 use crate::api::transaction::{Action, ActionResult, NamedKey, TransactRequest};
 use crate::dynamodb::condition::Condition;
 use crate::dynamodb::error::BadInput;
@@ -171,7 +172,8 @@ impl TransactWrite {
             actions,
             request_id: self.request_id.or(call.invocation.map(|call| call.id)),
             is_id_final: false,
-            is_first_of_sdk: self.request_id.is_none() && call.invocation.is_some_and(|call| !call.is_retry),
+            is_first_of_sdk: self.request_id.is_none()
+                && call.invocation.is_some_and(|call| call.sending == Sending::First),
             timeout: TIMEOUT_DEFAULT,
         };
         let done = call.node.transact(&call.caller, request.validate(call.node.value_limit())?).await;
