@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::net::transport::BoxFuture;
 use crate::types::error::{Failure, Invalid};
-use crate::types::ids::RequestId;
+use crate::types::ids::{IdReuse, RequestId};
 use crate::types::key::Key;
 use crate::version::cas::command::{Mutation, Precondition};
 use crate::version::cas::program_reply::ProgramReply;
@@ -33,8 +33,7 @@ pub struct Action {
 pub struct TransactRequest {
     pub actions: Vec<Action>,
     pub request_id: Option<RequestId>,
-    /// If false, a repeat is judged anew after a failed condition, and a different request may use the id after ten minutes.
-    pub is_id_final: bool,
+    pub id_reuse: IdReuse,
     /// Whether this is the first attempt of an AWS SDK's call, and the id is that call's hash. Another call may have had the same
     /// hash, so only the record of a retry answers this request.
     pub is_first_of_sdk: bool,

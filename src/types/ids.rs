@@ -158,6 +158,18 @@ pub struct TreeId {
     pub keyspace: KeyspaceId,
 }
 
+/// Which transaction may use the request id of an earlier one, when ten minutes have passed by the wall clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum IdReuse {
+    /// None may. Only such an id keeps the answer to a failed condition. With the others, a repeat is judged anew.
+    Never,
+    /// An equal request is still a repeat.
+    #[default]
+    ByOtherRequest,
+    /// Even an equal request is new, because its client may have drawn the same id again.
+    ByAnyRequest,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ use crate::api::transaction::{
 use crate::api::valid::{self, Valid};
 use crate::proto::{self, transact_action::Kind};
 use crate::types::error::Invalid;
+use crate::types::ids::IdReuse;
 use crate::types::key::Key;
 use crate::types::limits::TRANSACTION_KEYS;
 use crate::version::cas::command::{Addition, Mutation};
@@ -63,7 +64,7 @@ pub fn transact_request(
     TransactRequest {
         actions: entries("actions", message.actions, |message| action(message, &keyspace))?,
         request_id: kv::request_id(&message.request_id)?,
-        is_id_final: true,
+        id_reuse: IdReuse::Never,
         is_first_of_sdk: false,
         timeout: valid::timeout(message.timeout_ms, of_call),
     }

@@ -14,7 +14,7 @@ use crate::lua::threads;
 use crate::ring::histories::{Log, LogState, Stream};
 use crate::ring::layout::ClusterMap;
 use crate::security::login::Caller;
-use crate::types::ids::KeyspaceId;
+use crate::types::ids::{IdReuse, KeyspaceId};
 use crate::version::cas::program::Effort;
 
 const NOT_FOUND: &str = "Requested resource not found";
@@ -46,6 +46,8 @@ pub struct Call {
     pub invocation: Option<Invocation>,
     /// Whether an SDK has sent the call before, with or without such a name.
     pub is_retry: bool,
+    /// When the `ClientRequestToken` of a transaction may name a new one.
+    pub token_reuse: IdReuse,
     /// The setting `dynamodb.encrypted_disks`.
     pub has_encrypted_disks: bool,
 }

@@ -10,7 +10,7 @@ use super::call::parsing;
 use super::signature::text;
 use crate::api::{Invocation, Sending};
 use crate::types::hash;
-use crate::types::ids::RequestId;
+use crate::types::ids::{IdReuse, RequestId};
 
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
 /// Like `ttl=20260131T235959Z; attempt=2; max=3`.
@@ -35,6 +35,12 @@ fn is_sent_by(headers: &HeaderMap, sdks: &[&str]) -> bool {
 
 fn may_repeat_ids(headers: &HeaderMap) -> bool {
     is_sent_by(headers, &SDKS_WITH_REPEATING_IDS)
+}
+
+/// An SDK fills in a missing `ClientRequestToken`, and one whose ids can repeat may repeat that too. So its token counts only for ten
+/// minutes, as at Amazon.
+pub fn token_reuse(headers: &HeaderMap) -> IdReuse {
+    if may_repeat_ids(headers) { IdReuse::ByAnyRequest } else { IdReuse::ByOtherRequest }
 }
 
 /// Whether the client says that it has sent this call before.

@@ -189,6 +189,7 @@ impl Port {
                 Some(_) => None,
             },
             is_retry: invocation::sending(&head.headers) == Sending::Retry,
+            token_reuse: invocation::token_reuse(&head.headers),
         };
         permit.keep();
         if self.node.is_starting() {

@@ -22,6 +22,7 @@ use crate::lua;
 use crate::redis::reply::Reply;
 use crate::redis::slot::Stored;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
+use crate::types::ids::IdReuse;
 use crate::types::key::Key;
 use crate::types::limits::{
     LARGE_TRANSACTION_KEYS, LARGE_TRANSACTION_TIMEOUT, TIMEOUT_DEFAULT, TRANSACTION_KEYS,
@@ -209,7 +210,7 @@ impl AtomicRun<'_> {
         let request = TransactRequest {
             actions,
             request_id: None,
-            is_id_final: false,
+            id_reuse: IdReuse::default(),
             is_first_of_sdk: false,
             timeout,
         };

@@ -148,7 +148,7 @@ impl Entry {
         WallMs(self.began.0.saturating_add(millis(self.timeout)))
     }
 
-    /// From when on a request id that is not final may be used for another transaction.
+    /// From when on another transaction may use the request id, if its `IdReuse` allows that.
     pub fn reusable_at(&self) -> WallMs {
         WallMs(self.expires_at().0.saturating_add(millis(REQUEST_MEMORY)))
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::ledger::{Call, CallResult, Entry, Outcomes};
 use crate::types::error::Applied;
-use crate::types::ids::Nonce;
+use crate::types::ids::{IdReuse, Nonce};
 use crate::types::time::{Mono, WallMs};
 use crate::version::cas::command::CommandResult;
 use crate::version::cas::holder::{AttemptId, Holder, Token};
@@ -20,8 +20,8 @@ pub struct Plan {
     pub began: Mono,
     /// That of the runner's node.
     pub process: Nonce,
-    /// If false, rule 9 does not apply, and the token may name a different request after ten minutes by the wall clock.
-    pub is_id_final: bool,
+    /// Rule 9 applies only with [`IdReuse::Never`].
+    pub id_reuse: IdReuse,
     /// Whether a keyspace has a feed (rule 5).
     pub awaits_releases: bool,
     /// Whether the first holds only read their keys (rule 14).
@@ -32,6 +32,16 @@ impl Plan {
     pub(super) fn check(&self) {
         assert!(!self.entry.is_finished(), "a transaction has a key");
         assert!(self.entry.keys.is_sorted_by(|a, b| a < b), "attempts could wait for each other in a circle");
+    }
+
+    /// Whether the attempt `own` may take the token from the decision `found`.
+    pub(super) fn may_replace(&self, found: &Entry, own: &Entry) -> bool {
+        let is_old = found.reusable_at() <= own.began;
+        match self.id_reuse {
+            IdReuse::Never => false,
+            IdReuse::ByOtherRequest => is_old && found.fingerprint != own.fingerprint,
+            IdReuse::ByAnyRequest => is_old,
+        }
     }
 
     /// Makes `entry` that of the next attempt. Returns false if there is no time for one.

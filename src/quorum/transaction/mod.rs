@@ -46,6 +46,7 @@
 //! the machines, and `src/node/maintenance/bans.rs` removes bans.
 //!
 //! Caveats:
+//! - With `IdReuse::ByAnyRequest`, a repeat applies twice if its runner's wall clock is ten minutes ahead of the first runner's.
 //! - A transaction that began before a feed was switched on answers before its releases. The feed gets its writes, but perhaps after a later mark.
 //! - If an operator gives up the only record of a decision, the remaining holds are dropped (`src/program/give_up/holds.rs`).
 //! - No message has an age limit that holds without a clock, so nothing but its ban stops a commit that got no answer. A broken link

@@ -11,6 +11,7 @@ use super::ledger::{Call, CallResult, Entry, Outcomes, Participant, Recorded, St
 use super::messages::{Answer, Effect, Event, HoldState, Plan};
 use crate::machine::Machine;
 use crate::types::error::Applied;
+use crate::types::ids::IdReuse;
 use crate::types::time::Mono;
 use crate::version::cas::holder::{Holder, Release};
 use crate::version::hlc::Stamp;
@@ -96,12 +97,11 @@ impl OpeningRunner {
     fn meet(&mut self, now: Mono, found: Recorded, effects: &mut Vec<Effect>) {
         let entry = &found.entry;
         let is_foreign = entry.fingerprint != self.entry.fingerprint;
-        let is_reusable =
-            !self.plan.is_id_final && entry.is_finished() && entry.reusable_at() <= self.entry.began;
+        let is_reusable = entry.is_finished() && self.plan.may_replace(entry, &self.entry);
         match entry.state {
             State::Aborted if entry.is_finished() => self.open(now, Some(found), effects),
             State::Aborted => self.release(entry.keys.clone(), found, effects),
-            _ if is_foreign && is_reusable => self.open(now, Some(found), effects),
+            _ if is_reusable => self.open(now, Some(found), effects),
             _ if is_foreign => self.answer(Answer::IdTaken, effects),
             State::Open if entry.attempt == self.entry.attempt => {
                 let is_in_order = std::mem::replace(&mut self.has_opened, true);
@@ -133,7 +133,7 @@ impl OpeningRunner {
     fn weigh_holds(&mut self, opened: Stamp, effects: &mut Vec<Effect>) {
         let outcomes: Outcomes = self.holds.iter().map(|hold| hold.outcome()).collect();
         let is_refused = outcomes.iter().flatten().any(|outcome| !outcome.has_effect());
-        let state = if is_refused && self.plan.is_id_final {
+        let state = if is_refused && self.plan.id_reuse == IdReuse::Never {
             State::Refused(outcomes)
         } else if is_refused {
             self.refusal = Some(outcomes);

@@ -14,6 +14,7 @@ use super::messages::{Answer, Effect, Event, HoldState, Plan};
 use super::rounds::Rounds;
 use crate::machine::Machine;
 use crate::types::error::Applied;
+use crate::types::ids::IdReuse;
 use crate::types::time::Mono;
 use crate::version::cas::holder::{Holder, Release, RunBy};
 use crate::version::cas::receipts::Outcome;
@@ -121,7 +122,7 @@ impl Runner {
         let Progress { holds, has_amended, .. } = &self.progress;
         let outcomes: Outcomes = holds.iter().map(|hold| hold.outcome()).collect();
         if outcomes.iter().flatten().any(|outcome| !outcome.has_effect()) {
-            return match self.entry.is_named && self.plan.is_id_final {
+            return match self.entry.is_named && self.plan.id_reuse == IdReuse::Never {
                 true => self.decide(State::Refused(outcomes), Stamp::default(), effects),
                 false => self.give_up(Answer::Refused(outcomes), effects),
             };
@@ -167,10 +168,7 @@ impl Runner {
         match found.state {
             State::Aborted => false,
             State::Open => found.fingerprint != self.entry.fingerprint,
-            State::Committed(_) | State::Refused(_) => {
-                let is_reusable = !self.plan.is_id_final && found.reusable_at() <= self.entry.began;
-                found.fingerprint == self.entry.fingerprint || !is_reusable
-            }
+            State::Committed(_) | State::Refused(_) => !self.plan.may_replace(found, &self.entry),
         }
     }
 

@@ -10,7 +10,7 @@ use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, 
 use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
 use quoral::quorum::transaction::opening_runner::OpeningRunner;
 use quoral::quorum::transaction::runner::Runner;
-use quoral::types::ids::Nonce;
+use quoral::types::ids::{IdReuse, Nonce};
 use quoral::types::key::Key;
 use quoral::version::cas::holder::{AttemptId, Fate, Holder, RunBy, Token};
 use quoral::version::cas::receipts::Outcome;
@@ -156,7 +156,13 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
         Effect::Answer(other) => format!("answer {other:?}"),
     };
     let keys = KEYS.len().max(number(plan, "keys") as usize);
-    let is_id_final = !plan.contains(&"dynamodb");
+    let id_reuse = if plan.contains(&"repeating-ids") {
+        IdReuse::ByAnyRequest
+    } else if plan.contains(&"dynamodb") {
+        IdReuse::ByOtherRequest
+    } else {
+        IdReuse::Never
+    };
     Script::boxed(
         event,
         effect,
@@ -170,7 +176,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
             },
             began: Mono(0),
             process: Nonce(1),
-            is_id_final,
+            id_reuse,
             awaits_releases: plan.contains(&"feed"),
             is_amended: plan.contains(&"amended"),
         }),

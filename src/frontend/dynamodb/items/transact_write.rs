@@ -171,7 +171,7 @@ impl TransactWrite {
         let request = TransactRequest {
             actions,
             request_id: self.request_id.or(call.invocation.map(|call| call.id)),
-            is_id_final: false,
+            id_reuse: call.token_reuse,
             is_first_of_sdk: self.request_id.is_none()
                 && call.invocation.is_some_and(|call| call.sending == Sending::First),
             timeout: TIMEOUT_DEFAULT,

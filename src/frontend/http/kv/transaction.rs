@@ -20,6 +20,7 @@ use crate::frontend::http::query::parse_millis;
 use crate::text::escape::{excerpt, to_json};
 use crate::text::object::Object;
 use crate::types::error::{Failure, Invalid};
+use crate::types::ids::IdReuse;
 use crate::types::key::Key;
 use crate::types::limits::TRANSACTION_KEYS;
 use crate::types::policy::check_long_name;
@@ -37,7 +38,7 @@ pub async fn write(call: Arc<HttpCall>, json: Bytes) -> Result<Response, Problem
         request_id: headers::request_id(&call.headers)?,
         timeout: call.timeout()?,
         actions: rows(call.clone(), json, "actions", action).await?,
-        is_id_final: true,
+        id_reuse: IdReuse::Never,
         is_first_of_sdk: false,
     };
     let are_adds: Vec<_> =

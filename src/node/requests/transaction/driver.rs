@@ -25,7 +25,7 @@ use crate::quorum::transaction::runner::Runner;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::hash;
-use crate::types::ids::RequestId;
+use crate::types::ids::{IdReuse, RequestId};
 use crate::types::limits::{RETRY_DELAY, TIMEOUT_DEFAULT, TRANSACTION_KEYS, TRANSACTION_WIDTH};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, CommandResult, Mutation};
@@ -70,7 +70,7 @@ pub struct Amending {
 #[derive(Clone, Copy, Default)]
 pub struct Naming {
     pub request_id: Option<RequestId>,
-    pub is_id_final: bool,
+    pub id_reuse: IdReuse,
     pub is_first_of_sdk: bool,
 }
 
@@ -137,7 +137,7 @@ pub fn is_id_taken(failure: &Failure) -> bool {
 pub async fn run(
     consensus: &Arc<Consensus>,
     parts: Vec<Part>,
-    Naming { request_id, is_id_final, is_first_of_sdk }: Naming,
+    Naming { request_id, id_reuse, is_first_of_sdk }: Naming,
     amending: Option<Amending>,
     deadline: Mono,
 ) -> Result<Decided, Failure> {
@@ -177,7 +177,7 @@ pub async fn run(
         token,
         began,
         process: consensus.links.process(),
-        is_id_final,
+        id_reuse,
         awaits_releases: parts.iter().any(|part| map.modes.feeds.contains_key(&part.route.keyspace.id)),
         is_amended: amending.is_some(),
         entry,

@@ -96,7 +96,7 @@ impl Coordinator {
         request: Permitted<TransactRequest>,
         held: Option<HeldKeys>,
     ) -> Result<TransactDone, Failure> {
-        let (TransactRequest { actions, request_id, is_id_final, is_first_of_sdk, timeout }, permit) =
+        let (TransactRequest { actions, request_id, id_reuse, is_first_of_sdk, timeout }, permit) =
             request.into_parts();
         let deadline = self.clock.mono() + timeout;
         let parts: Vec<Part> =
@@ -105,7 +105,7 @@ impl Coordinator {
             return commit(parts.into_iter().map(|part| part.action).collect()).await;
         }
         let spare = if is_first_of_sdk { Some(parts.clone()) } else { None };
-        let naming = Naming { request_id, is_id_final, is_first_of_sdk };
+        let naming = Naming { request_id, id_reuse, is_first_of_sdk };
         let mut decided = driver::run(&self.consensus, parts, naming, None, deadline).await;
         // Another call of an SDK has had the same hash, so this one needs a token of its own.
         if let Some(parts) = spare

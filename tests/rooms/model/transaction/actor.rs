@@ -11,7 +11,7 @@ use quoral::quorum::transaction::opening_runner::OpeningRunner;
 use quoral::quorum::transaction::runner::Runner;
 use quoral::quorum::transaction::{hold_in_the_way, is_snapshot};
 use quoral::types::error::Applied;
-use quoral::types::ids::{KeyspaceId, NodeId, Nonce, RequestId};
+use quoral::types::ids::{IdReuse, KeyspaceId, NodeId, Nonce, RequestId};
 use quoral::types::key::Key;
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::cas::command::{
@@ -169,7 +169,11 @@ impl Actor {
             entry,
             began: Mono(0),
             process: Nonce(0),
-            is_id_final: self.setup.is_id_final && !self.breaks(Rule::RefusalIsRecorded),
+            id_reuse: if self.setup.is_id_final && !self.breaks(Rule::RefusalIsRecorded) {
+                IdReuse::Never
+            } else {
+                IdReuse::ByOtherRequest
+            },
             awaits_releases: self.setup.has_feed && !self.breaks(Rule::FeedAwaitsReleases),
             is_amended: self.role == Role::Script,
         }
