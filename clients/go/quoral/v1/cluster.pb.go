@@ -1715,7 +1715,10 @@ type NodeStatus struct {
 	FailedReads  *RecentFailures `protobuf:"bytes,28,opt,name=failed_reads,json=failedReads,proto3" json:"failed_reads,omitempty"`
 	FailedWrites *RecentFailures `protobuf:"bytes,29,opt,name=failed_writes,json=failedWrites,proto3" json:"failed_writes,omitempty"`
 	// Not set if the node does not answer, or runs a release below level 14.
-	Trends        *Trends `protobuf:"bytes,30,opt,name=trends,proto3" json:"trends,omitempty"`
+	Trends *Trends `protobuf:"bytes,30,opt,name=trends,proto3" json:"trends,omitempty"`
+	// The hints that this node keeps as a fallback, for all other nodes. They may be the only copies of acknowledged sloppy writes.
+	// 0 if the node does not answer.
+	OnlyCopies    uint64 `protobuf:"varint,31,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1958,6 +1961,13 @@ func (x *NodeStatus) GetTrends() *Trends {
 		return x.Trends
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetOnlyCopies() uint64 {
+	if x != nil {
+		return x.OnlyCopies
+	}
+	return 0
 }
 
 // Whether a node keeps up with its writes.
@@ -4356,10 +4366,12 @@ type HintLog struct {
 	Oldest uint64 `protobuf:"varint,9,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	Last   uint64 `protobuf:"varint,10,opt,name=last,proto3" json:"last,omitempty"`
 	// These four have the same meaning as in NodeStatus, but for this log only.
-	Delivered     uint64 `protobuf:"varint,11,opt,name=delivered,proto3" json:"delivered,omitempty"`
-	PerSecond     uint64 `protobuf:"varint,12,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
-	Refused       uint64 `protobuf:"varint,13,opt,name=refused,proto3" json:"refused,omitempty"`
-	Refusal       string `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Delivered uint64 `protobuf:"varint,11,opt,name=delivered,proto3" json:"delivered,omitempty"`
+	PerSecond uint64 `protobuf:"varint,12,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
+	Refused   uint64 `protobuf:"varint,13,opt,name=refused,proto3" json:"refused,omitempty"`
+	Refusal   string `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// How many of the hints the holder keeps as a fallback. They may be the only copies of acknowledged sloppy writes.
+	OnlyCopies    uint64 `protobuf:"varint,15,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4490,6 +4502,13 @@ func (x *HintLog) GetRefusal() string {
 		return x.Refusal
 	}
 	return ""
+}
+
+func (x *HintLog) GetOnlyCopies() uint64 {
+	if x != nil {
+		return x.OnlyCopies
+	}
+	return 0
 }
 
 type HintsResponse struct {
@@ -5741,7 +5760,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"firstAgoMs\x12\x1e\n" +
 	"\vlast_ago_ms\x18\x03 \x01(\x04R\tlastAgoMs\x12\x1a\n" +
 	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x18\n" +
-	"\aproblem\x18\x05 \x01(\tR\aproblem\"\xe6\b\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\"\x87\t\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
@@ -5781,7 +5800,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\bsecurity\x18\x1b \x01(\v2\x17.quoral.v1.NodeSecurityR\bsecurity\x12<\n" +
 	"\ffailed_reads\x18\x1c \x01(\v2\x19.quoral.v1.RecentFailuresR\vfailedReads\x12>\n" +
 	"\rfailed_writes\x18\x1d \x01(\v2\x19.quoral.v1.RecentFailuresR\ffailedWrites\x12)\n" +
-	"\x06trends\x18\x1e \x01(\v2\x11.quoral.v1.TrendsR\x06trends\"\xb1\x01\n" +
+	"\x06trends\x18\x1e \x01(\v2\x11.quoral.v1.TrendsR\x06trends\x12\x1f\n" +
+	"\vonly_copies\x18\x1f \x01(\x04R\n" +
+	"onlyCopies\"\xb1\x01\n" +
 	"\x06Trends\x121\n" +
 	"\bbacklogs\x18\x01 \x03(\v2\x15.quoral.v1.JobBacklogR\bbacklogs\x126\n" +
 	"\vwrite_pause\x18\x02 \x01(\v2\x15.quoral.v1.WritePauseR\n" +
@@ -6014,7 +6035,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\bposition\x18\x03 \x01(\tR\bposition\x12%\n" +
 	"\x0elayout_version\x18\x04 \x01(\x04R\rlayoutVersion\x122\n" +
 	"\breplicas\x18\x05 \x03(\v2\x16.quoral.v1.ReplicaViewR\breplicas\"\x0e\n" +
-	"\fHintsRequest\"\x82\x03\n" +
+	"\fHintsRequest\"\xa3\x03\n" +
 	"\aHintLog\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12\x1f\n" +
 	"\vholder_name\x18\x02 \x01(\tR\n" +
@@ -6033,7 +6054,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"per_second\x18\f \x01(\x04R\tperSecond\x12\x18\n" +
 	"\arefused\x18\r \x01(\x04R\arefused\x12\x18\n" +
-	"\arefusal\x18\x0e \x01(\tR\arefusal\"r\n" +
+	"\arefusal\x18\x0e \x01(\tR\arefusal\x12\x1f\n" +
+	"\vonly_copies\x18\x0f \x01(\x04R\n" +
+	"onlyCopies\"r\n" +
 	"\rHintsResponse\x12&\n" +
 	"\x04logs\x18\x01 \x03(\v2\x12.quoral.v1.HintLogR\x04logs\x12\x16\n" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\x12!\n" +

@@ -258,7 +258,7 @@ class RecentFailures(_message.Message):
     def __init__(self, count: _Optional[int] = ..., first_ago_ms: _Optional[int] = ..., last_ago_ms: _Optional[int] = ..., keyspace: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes", "trends")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes", "trends", "only_copies")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -289,6 +289,7 @@ class NodeStatus(_message.Message):
     FAILED_READS_FIELD_NUMBER: _ClassVar[int]
     FAILED_WRITES_FIELD_NUMBER: _ClassVar[int]
     TRENDS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_COPIES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -319,7 +320,8 @@ class NodeStatus(_message.Message):
     failed_reads: RecentFailures
     failed_writes: RecentFailures
     trends: Trends
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ..., trends: _Optional[_Union[Trends, _Mapping]] = ...) -> None: ...
+    only_copies: int
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ..., trends: _Optional[_Union[Trends, _Mapping]] = ..., only_copies: _Optional[int] = ...) -> None: ...
 
 class Trends(_message.Message):
     __slots__ = ("backlogs", "write_pause", "disk_forecast")
@@ -742,7 +744,7 @@ class HintsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class HintLog(_message.Message):
-    __slots__ = ("holder", "holder_name", "target", "target_name", "target_state", "hints", "bytes", "since_ms", "oldest", "last", "delivered", "per_second", "refused", "refusal")
+    __slots__ = ("holder", "holder_name", "target", "target_name", "target_state", "hints", "bytes", "since_ms", "oldest", "last", "delivered", "per_second", "refused", "refusal", "only_copies")
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     HOLDER_NAME_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
@@ -757,6 +759,7 @@ class HintLog(_message.Message):
     PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    ONLY_COPIES_FIELD_NUMBER: _ClassVar[int]
     holder: str
     holder_name: str
     target: str
@@ -771,7 +774,8 @@ class HintLog(_message.Message):
     per_second: int
     refused: int
     refusal: str
-    def __init__(self, holder: _Optional[str] = ..., holder_name: _Optional[str] = ..., target: _Optional[str] = ..., target_name: _Optional[str] = ..., target_state: _Optional[str] = ..., hints: _Optional[int] = ..., bytes: _Optional[int] = ..., since_ms: _Optional[int] = ..., oldest: _Optional[int] = ..., last: _Optional[int] = ..., delivered: _Optional[int] = ..., per_second: _Optional[int] = ..., refused: _Optional[int] = ..., refusal: _Optional[str] = ...) -> None: ...
+    only_copies: int
+    def __init__(self, holder: _Optional[str] = ..., holder_name: _Optional[str] = ..., target: _Optional[str] = ..., target_name: _Optional[str] = ..., target_state: _Optional[str] = ..., hints: _Optional[int] = ..., bytes: _Optional[int] = ..., since_ms: _Optional[int] = ..., oldest: _Optional[int] = ..., last: _Optional[int] = ..., delivered: _Optional[int] = ..., per_second: _Optional[int] = ..., refused: _Optional[int] = ..., refusal: _Optional[str] = ..., only_copies: _Optional[int] = ...) -> None: ...
 
 class HintsResponse(_message.Message):
     __slots__ = ("logs", "silent", "silent_names")
