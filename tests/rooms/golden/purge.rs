@@ -60,7 +60,7 @@ impl Scripted for Replica {
 
 fn members(words: &[&str]) -> Members {
     let map = MapVersion(number(words, "map").expect("a map"));
-    Members { map, nodes: BTreeSet::from_iter(nodes(options(words)["members"])) }
+    Members { map, nodes: BTreeSet::from_iter(nodes(&options(words)["members"])) }
 }
 
 pub fn reports(plan: &[&str]) -> Box<dyn Scripted> {

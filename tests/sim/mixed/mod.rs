@@ -52,13 +52,18 @@ fn may_show(canary: Canary, scenario: &Scenario) -> bool {
     })
 }
 
-/// The first of these seeds with which one of [`CANARIES`] loses a value, and the finding.
+/// The first of these seeds with which one of [`CANARIES`] loses a write, and the finding.
 pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
+    // If the lost write is a delete, its value returns.
+    let is_loss = |text: &String| {
+        text.starts_with(checker::LOST)
+            || (canary == Canary::OnlyCopiesAge && text.starts_with(checker::RETURNED))
+    };
     seeds.map(scenario::draw).filter(|scenario| may_show(canary, scenario)).find_map(|mut scenario| {
         let seed = scenario.setup.seed;
         println!("seed {seed}: {scenario}");
         scenario.setup.canary = Some(canary);
-        let found = run::run(&scenario).1.err().filter(|text| text.starts_with(checker::LOST))?;
+        let found = run::run(&scenario).1.err().filter(is_loss)?;
         scenario.setup.canary = None;
         assert_eq!(run::run(&scenario).1, Ok(()), "seed {seed} fails without the canary too");
         Some((seed, found))

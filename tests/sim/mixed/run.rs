@@ -265,6 +265,7 @@ impl Run<'_> {
         self.run_for(READING_MS);
         order(self, false);
         self.run_until(CHANGE_MS, |owners| !owners.is_changing());
+        self.totals.add("purged_under_faults", self.stage.cluster.purged());
         let now = self.stage.cluster.now_ms();
         let endings = endings.into_iter().map(|deed| (now + self.rng.random_range(0..ENDING_MS), deed));
         self.plans = vec![Plan::new(seed, endings.collect())];
