@@ -349,7 +349,9 @@ impl Book {
         batch.put(key, value);
         if body.stands_in {
             batch.put(schema::stand_in_key(body.storage_key, target, seq), Vec::new());
-            if let Some(ordered) = ranges::pointer(body.storage_key, target, seq) {
+            if body.at == AGELESS
+                && let Some(ordered) = ranges::pointer(body.storage_key, target, seq)
+            {
                 batch.put(ordered, Vec::new());
             }
         }

@@ -242,7 +242,8 @@ fn the_keys_of_a_fallback_are_listed_in_the_order_of_their_sort_keys() {
     let roomy = Limits { target_bytes: u64::MAX, total_bytes: u64::MAX, ..limits() };
     let mut book = Book::load(&storage, roomy).expect("empty");
     for key in keys.iter().chain(&keys).chain([&key(b"c", b"other")]) {
-        storage.write(&book.add(later(0), A, key, b"record", true).expect("room").batch).expect("written");
+        let new = book.add_written(NOW, AGELESS, A, key, b"record", true).expect("room");
+        storage.write(&new.batch).expect("written");
     }
     let listed = |mut span: Span, reverse: bool| {
         let mut found = Vec::new();

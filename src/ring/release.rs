@@ -102,6 +102,7 @@ pub struct Brings {
     /// Whether keyspaces can have histories, with their outboxes, volumes and peer requests (`src/history/mod.rs`).
     pub history: bool,
     /// Whether the hint of a fallback is delivered at any age, because all nodes wait for it before they purge (`src/tombstone/fallbacks.rs`).
+    /// Scans find only such hints (`src/hinted/ranges.rs`).
     pub ageless_hints: bool,
     /// Whether a delete without a context reads its `siblings` key first. Older releases return an empty context for an absent key, so
     /// a delete with that would remove values that its client has not seen.
