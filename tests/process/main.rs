@@ -20,6 +20,7 @@ mod bad_input;
 mod batch;
 mod blind_writes;
 mod cas;
+mod ci_cache;
 mod cli;
 mod client;
 mod closed_log;
