@@ -1,10 +1,12 @@
-"""A cluster of real processes, and proxies in front of it that lose answers, are slow, and note requests."""
+"""A cluster of real processes, and proxies in front of it that lose answers, are slow, and note requests.
+
+`servers` is the module in tests/redis.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
-import random
 import re
 import shlex
 import signal
@@ -19,6 +21,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+import servers
+
 #: Seconds after which something that must happen counts as failed.
 PATIENCE = 120
 #: The types DATA and HEADERS. An answer on a stream that is open already has no headers.
@@ -27,8 +31,6 @@ ANSWER_FRAMES = (0, 1)
 TRACED = re.compile(rb"traced-\d{4}")
 #: Bytes that a slow link passes on at a time.
 PACKET = 4096
-#: Each is tried once, because the ports of a killed node seem free. They lie below those of outgoing connections.
-BASE_PORTS = random.sample(range(10_000, 32_000, 50), 20)
 
 
 class Cluster:
@@ -41,17 +43,11 @@ class Cluster:
         #: The variables with which each node starts.
         self.node_envs = [dict(self.env) for _ in range(size)]
         self._killing = threading.Lock()
-        options = f"dev --nodes {size} --partitions 16 {'--secure' * secure} --dir".split()
-        while True:
-            assert BASE_PORTS, "no cluster has started"
-            base = BASE_PORTS.pop()
-            command = [program, *options, str(folder / str(base)), f"--base-port={base}"]
-            with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=self.env) as dev:
-                if dev.stdout and dev.stdout.readline() == "ready\n":
-                    dev.terminate()
-                    break
-        self.folder = folder / str(base)
-        self.ports = [base + 10 * node for node in range(size)]
+        dev = servers.Cluster(program, folder / "nodes", size)
+        with dev.running("--partitions", "16", *(["--secure"] if secure else [])):
+            pass
+        self.folder = dev.folder
+        self.ports = dev.grpc_ports
         self.endpoints = [f"127.0.0.1:{port}" for port in self.ports]
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         if secure:
@@ -125,6 +121,12 @@ class Clusters(contextlib.ExitStack):
         self._started[name].heal()
         return self._started[name]
 
+    def only(self, name: str) -> Cluster:
+        """Also kills the nodes of the other clusters. The idle nodes of five suites would use much of a core."""
+        for other in self._started.keys() - {name}:
+            self._started[other].close()
+        return self.get(name)
+
 
 CLUSTERS = Clusters()
 
@@ -137,6 +139,10 @@ class Loss:
     then: str
     times: int = 1
     has_happened: bool = False
+
+    def __post_init__(self) -> None:
+        #: With `kill`, how many of the nodes that must die still run.
+        self.survivors = self.times
 
 
 class Proxies:
@@ -190,6 +196,7 @@ class Proxies:
                     loss = self._pass_answers(server, client, was_asked)
                     if loss and loss.then == "kill":
                         self.cluster.kill(node)
+                        loss.survivors -= 1
                     elif loss and loss.then == "freeze":
                         self._frozen.append(client)
                         self.cluster.nodes[node].send_signal(signal.SIGSTOP)
@@ -205,7 +212,7 @@ class Proxies:
             while chunk := client.recv(1 << 16):
                 for key in TRACED.findall(chunk):
                     self.arrivals.setdefault(key.decode(), []).append(node)
-                if (loss := self.loss) and loss.text.encode() in chunk:
+                if (loss := self.loss) and loss.survivors > 0 and loss.text.encode() in chunk:
                     was_asked.set()
                 with self._acting:
                     for text in [text for text in self.before if text in chunk]:
@@ -223,6 +230,9 @@ class Proxies:
                         loss.times -= 1
                         loss.has_happened = True
                         return loss
+                elif was_asked.is_set() and loss and loss.then == "kill":
+                    # A hedge was sent before the nodes were dead. It must not succeed with their help.
+                    return None
                 elif was_asked.is_set():
                     was_asked.clear()
                 self._send(client, frame)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
+import fcntl
 import itertools
 import os
 import shutil
@@ -12,6 +14,7 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 
 import yaml
@@ -26,10 +29,30 @@ class Skipped(Exception):
     """This machine can't run the test."""
 
 
+def say(line: str) -> None:
+    """Writes the line in one piece, because the suites of several clients share the output."""
+    print(f"{line}\n", end="", flush=True)
+
+
+@contextlib.contextmanager
+def turn_for_heavy_work(program: Path) -> Iterator[None]:
+    """Waits until no other suite does heavy work. With a small part of a core, the nodes would refuse it as overload.
+
+    The lock is on the folder that has the folders of all clients.
+    """
+    shared = os.open(program.parent.parent, os.O_RDONLY)
+    try:
+        fcntl.flock(shared, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(shared)
+
+
 def play(program: Path, scenario: Json, policy: str) -> None:
-    cluster = CLUSTERS.get("secure" if scenario.get("secure") else "open")
+    cluster = CLUSTERS.only("secure" if scenario.get("secure") else "open")
     proxies = None if scenario.get("secure") else Proxies(cluster)
-    with Adapter(program) as adapter:
+    turn = turn_for_heavy_work(program) if scenario.get("heavy") else contextlib.nullcontext()
+    with turn, Adapter(program) as adapter:
         scene = Scene(adapter, cluster, proxies, next(KEYSPACES))
         scene({"cli": {"line": f"keyspace create KEYSPACE --feed --conflicts {policy}"}, "is": {"exit": 0}})
         for step in [{"connect": {}}, *scenario["steps"]]:
@@ -39,9 +62,10 @@ def play(program: Path, scenario: Json, policy: str) -> None:
 
 def shop(program: Path, victim: int) -> None:
     """Kills a node while the shop sells under TLS."""
-    cluster = CLUSTERS.get("secure")
+    cluster = CLUSTERS.only("secure")
     cluster.cli("del stock:mug --keyspace shop")
-    with subprocess.Popen([program, *cluster.endpoints], stdout=subprocess.PIPE, text=True, env=cluster.env) as running:
+    command = [str(program), *cluster.endpoints]
+    with turn_for_heavy_work(program), subprocess.Popen(command, stdout=PIPE, text=True, env=cluster.env) as running:
         try:
             while (left := int(cluster.cli("get stock:mug --keyspace shop").stdout or 300)) > 280:
                 assert running.poll() is None, "the shop has ended before it has sold"
@@ -56,9 +80,9 @@ def shop(program: Path, victim: int) -> None:
 
 def greeting(program: Path) -> None:
     """The sample for generated calls gets past a dead node."""
-    cluster = CLUSTERS.get("secure")
+    cluster = CLUSTERS.only("secure")
     cluster.kill(0)
-    said = subprocess.run([program, *cluster.endpoints], stdout=subprocess.PIPE, env=cluster.env, timeout=PATIENCE)
+    said = subprocess.run([program, *cluster.endpoints], stdout=PIPE, env=cluster.env, timeout=PATIENCE)
     assert b"applied once: true" in said.stdout and b"applied: NO" in said.stdout, said
 
 
@@ -98,16 +122,19 @@ def bench(program: Path) -> Iterator[str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("quoral", help="the program of the nodes")
-    parser.add_argument("folder", type=Path, help="has the executables `adapter` and `shop`")
+    parser.add_argument("folder", type=Path, help="is named after the client, and has `adapter` and `shop`")
     parser.add_argument("--only", default="", metavar="TEXT|TEXT", help="only tests with one of these in their names")
     parser.add_argument("--full", action="store_true", help="also the long scenarios")
     parser.add_argument("--bench", action="store_true", help="compare the library with bare generated calls")
     arguments = parser.parse_args()
     CLUSTERS.program = arguments.quoral
     folder = arguments.folder.resolve()
+    scenarios = yaml.safe_load(Path(__file__).with_name("scenarios.yaml").read_text(encoding="utf-8"))
+    # The timed scenarios mostly wait. Each suite plays them first, so that they don't meet the bulk work of the others.
+    scenarios.sort(key=lambda scenario: not scenario.get("timed"))
     tasks: list[tuple[str, Any, tuple[Any, ...]]] = [
         (f"{scenario['name']} ({policy})", play, (folder / "adapter", scenario, policy))
-        for scenario in yaml.safe_load(Path(__file__).with_name("scenarios.yaml").read_text(encoding="utf-8"))
+        for scenario in scenarios
         for policy in scenario["policies"]
         if arguments.full or not scenario.get("long")
     ]
@@ -119,23 +146,24 @@ def main() -> int:
     if (folder / "greeting").exists():
         tasks.append(("the greeting", greeting, (folder / "greeting",)))
     tasks = [task for task in tasks if any(text in task[0] for text in arguments.only.split("|"))]
+    client = folder.name
     failed = skipped = 0
     with CLUSTERS:
         if arguments.bench:
-            print(*bench(folder / "adapter"), sep="\n")
+            print(client, *bench(folder / "adapter"), sep="\n")
             return 0
         for name, task, given in tasks:
             start = time.monotonic()
             try:
                 task(*given)
-                print(f"ok {time.monotonic() - start:5.1f} s  {name}", flush=True)
+                say(f"ok {time.monotonic() - start:5.1f} s  {client}: {name}")
             except Skipped as reason:
                 skipped += 1
-                print(f"SKIPPED: {name}, because {reason}", flush=True)
+                say(f"SKIPPED: {client}: {name}, because {reason}")
             except (AssertionError, OSError, subprocess.TimeoutExpired) as failure:
                 failed += 1
-                print(f"FAILED  {name}: {failure}", flush=True)
-    print(f"{len(tasks) - failed - skipped} passed, {failed} failed")
+                say(f"FAILED  {client}: {name}: {failure}")
+    say(f"{client}: {len(tasks) - failed - skipped} passed, {failed} failed")
     return 1 if failed or not tasks else 0
 
 

@@ -4,7 +4,9 @@
 # `is` has fields that the answer must have; "*" is any value. `as` gives the answer a name, and `$name.field` is a field of it.
 # A path such as `$name.results.0.stamp` goes deeper.
 # `within` is the seconds that a step may take. They are far more than a client needs, and fewer than gRPC's pings or a timeout would take.
-# An overloaded machine stretches them.
+# An overloaded machine stretches them, and the timeouts of `connect`.
+# Mark a scenario as `timed` if it judges times or hedges, or has a short timeout or a lock. These run first, while the machine is quiet.
+# Mark it as `heavy` if it keeps the nodes busy for seconds. Only one of the suites that run side by side plays such a scenario at a time.
 
 - name: a value is put, read and deleted
   policies: [lww, siblings, cas]
@@ -72,6 +74,7 @@
 
 - name: a counter takes more writes than it remembers ids
   policies: [cas]
+  heavy: true
   steps:
     - {repeat: {times: 1600, callers: 16, request: {op: add, key: views, amount: 1}}}
     - {get: {key: views}, is: {values: ["1600"]}}
@@ -79,6 +82,7 @@
 - name: a counter takes 20 000 writes
   policies: [cas]
   long: true
+  heavy: true
   steps:
     - {repeat: {times: 20000, callers: 16, request: {op: add, key: views, amount: 1}}}
     - {get: {key: views}, is: {values: ["20000"]}}
@@ -164,6 +168,7 @@
 
 - name: a transaction whose answer is lost takes effect once
   policies: [cas]
+  timed: true
   steps:
     - {connect: {timeout_ms: 60000}}
     - {lose: {text: the-shelf, then: cut}}
@@ -220,6 +225,7 @@
 
 - name: all rows of a partition key
   policies: [lww, siblings, cas]
+  heavy: true
   steps:
     # A busy machine needs many seconds for a full batch, if the nodes are not optimized.
     - {connect: {timeout_ms: 60000}}
@@ -322,6 +328,8 @@
 
 - name: a query of an index goes on through another node
   policies: [lww]
+  timed: true
+  heavy: true
   steps:
     - {create_index: {index: by_n, field: n, number: true}}
     # These have 2 MiB, so the first page is shorter than the limit.
@@ -335,6 +343,7 @@
 
 - name: a lock has one holder
   policies: [cas]
+  timed: true
   steps:
     - {lock: {key: l, ttl_ms: 6000, wait_ms: 0}, as: first}
     # The command line waits for longer than the time to live, so the lock must have been renewed.
@@ -352,6 +361,7 @@
 
 - name: a lock whose answer is lost is held, until the cluster is gone
   policies: [cas]
+  timed: true
   steps:
     - {lose: {text: the-lock, then: cut}}
     - {lock: {key: the-lock, ttl_ms: 3000, wait_ms: 0}}
@@ -389,6 +399,7 @@
 
 - name: a watch leaves a node that stands still
   policies: [lww]
+  timed: true
   steps:
     - {connect: {timeout_ms: 60000}}
     - {watch: {}}
@@ -398,6 +409,7 @@
 
 - name: a scan goes on through another node
   policies: [lww]
+  heavy: true
   steps:
     - {fill: {key: k, first: 0, count: 2500, repeat: 300}, as: filled}
     - {fill: {key: k, first: 2500, count: 10, repeat: 1}}
@@ -406,6 +418,8 @@
 
 - name: a scan leaves a node that stands still
   policies: [lww]
+  timed: true
+  heavy: true
   steps:
     - {fill: {key: k, first: 0, count: 1500, repeat: 300}, as: filled}
     - {connect: {timeout_ms: 60000}}
@@ -414,6 +428,7 @@
 
 - name: a query, a batch and single requests leave a node that stands still
   policies: [cas]
+  timed: true
   steps:
     - {create_index: {index: i, field: f}}
     - {put: {key: k, value: '{"f": "the-term"}'}}
@@ -433,6 +448,7 @@
 
 - name: a silent node gets no requests until it answers again
   policies: [lww]
+  timed: true
   steps:
     - {used: {node: 0}}
     - {freeze: {node: 0}}
@@ -447,6 +463,7 @@
 - name: a node that is silent for longer than the pings gets no requests
   policies: [lww]
   long: true
+  timed: true
   steps:
     - {used: {node: 0}}
     - {freeze: {node: 0}}
@@ -467,6 +484,7 @@
 - name: one address is enough under TLS
   policies: [lww]
   secure: true
+  timed: true
   steps:
     - {cli: {line: user add finder --read KEYSPACE}, is: {exit: 0}, as: finder}
     - {connect: {nodes: 1, discovery: true, token: $finder.output}}
@@ -477,6 +495,7 @@
 # Each message needs a little more than half of the timeout.
 - name: a slow link to the only node is not a dead one
   policies: [lww]
+  timed: true
   steps:
     - {text: {size: 1000000}, as: large}
     - {get: {key: k}}
@@ -487,6 +506,7 @@
 
 - name: a slow link to three nodes is not a dead one
   policies: [lww]
+  timed: true
   steps:
     - {text: {size: 1000000}, as: large}
     - {get: {key: k}}
@@ -500,6 +520,7 @@
 - name: a slow link outlasts the pings
   policies: [lww]
   long: true
+  timed: true
   steps:
     - {text: {size: 1000000}, as: large}
     - {slow: {bytes_per_second: 40000, timeout_ms: 40000}}
@@ -510,6 +531,7 @@
 
 - name: a call has its own deadline
   policies: [lww]
+  timed: true
   steps:
     - {connect: {nodes: 1, timeout_ms: 300}}
     - {hold: {text: the-key, seconds: 0.7}}
@@ -539,6 +561,7 @@
 
 - name: a value may be larger than gRPC's usual limit
   policies: [lww]
+  heavy: true
   steps:
     - {fill: {key: k, first: 0, count: 5, repeat: 140000}}
     - batch:
@@ -574,6 +597,7 @@
 
 - name: errors say whether a write may have been applied
   policies: [lww]
+  timed: true
   steps:
     # The first call of a process can take seconds, for example to load classes.
     - {put: {key: k, value: v}}
@@ -589,6 +613,7 @@
 
 - name: a client stays in its cluster
   policies: [lww]
+  timed: true
   steps:
     - {put: {keyspace: default, key: home, value: v}}
     - {connect: {timeout_ms: 3000}}

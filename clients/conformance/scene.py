@@ -16,7 +16,7 @@ from nodes import CLUSTERS, PATIENCE, Cluster, Loss, Proxies
 
 #: Milliseconds for a request. A busy machine must not fail a scenario.
 TIMEOUT_MS = 10_000
-#: A busy machine stretches the timeout on a slow link to at most this.
+#: A busy machine stretches the timeout of a client to at most this.
 STRETCHED_MS_MAX = 30_000
 
 
@@ -50,6 +50,8 @@ class Scene:
         self._cluster = cluster
         self._proxies = proxies
         self._keyspace = keyspace
+        #: It stays the same during the scenario, because timeouts must keep their ratio to the delays of the proxies.
+        self._stretch = stretch()
         self._saved: Json = {"env": cluster.env}
         self._traced_keys = (f"traced-{number:04}" for number in itertools.count(1))
 
@@ -81,9 +83,13 @@ class Scene:
             return found
         return value
 
-    def connect(self, nodes: int = 3, **fields: Any) -> Json:
-        """The client gets the addresses of the first `nodes` nodes."""
-        usual: Json = {"endpoints": (self._proxies or self._cluster).endpoints[:nodes], "timeout_ms": TIMEOUT_MS}
+    def _stretch_of(self, timeout_ms: int) -> float:
+        return min(self._stretch, max(1.0, STRETCHED_MS_MAX / timeout_ms))
+
+    def connect(self, nodes: int = 3, timeout_ms: int = TIMEOUT_MS, **fields: Any) -> Json:
+        """The client gets the addresses of the first `nodes` nodes. On a busy machine its timeout gets longer."""
+        stretched_ms = round(timeout_ms * self._stretch_of(timeout_ms))
+        usual: Json = {"endpoints": (self._proxies or self._cluster).endpoints[:nodes], "timeout_ms": stretched_ms}
         if not self._proxies:
             usual.update(ca_file=self._cluster.env["QUORAL_CA_FILE"], token=self._cluster.env["QUORAL_TOKEN"])
         given = {field: value for field, value in {**usual, **fields}.items() if value is not None}
@@ -145,14 +151,13 @@ class Scene:
     def hold(self, text: str, seconds: float) -> None:
         """When the client has sent a request with this text, no request is passed on for so long."""
         assert self._proxies
-        self._proxies.before[text.encode()] = lambda: time.sleep(seconds)
+        self._proxies.before[text.encode()] = lambda: time.sleep(seconds * self._stretch)
 
     def slow(self, bytes_per_second: int, timeout_ms: int, nodes: int = 3) -> Json:
         """Connects through slow links. On a busy machine the messages and the timeout both get longer."""
         assert self._proxies
-        factor = min(stretch(), max(1.0, STRETCHED_MS_MAX / timeout_ms))
-        self._proxies.bytes_per_second = round(bytes_per_second / factor)
-        return self.connect(nodes, timeout_ms=round(timeout_ms * factor))
+        self._proxies.bytes_per_second = round(bytes_per_second / self._stretch_of(timeout_ms))
+        return self.connect(nodes, timeout_ms)
 
     def text(self, size: int) -> Json:
         return {"value": "x" * size, "values": ["x" * size]}

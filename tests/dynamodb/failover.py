@@ -17,7 +17,6 @@ import time
 
 import boto3
 import nodes
-import servers
 from nodes import NODES, wait_until
 from tables import Table, plain, typed, values
 
@@ -158,7 +157,7 @@ def main(program):
     nodes.isolate_environment()
     with tempfile.TemporaryDirectory(prefix="quoral-failover-") as folder, contextlib.ExitStack() as cleanup:
         cluster = nodes.Cluster(program, pathlib.Path(folder), is_secure=False)
-        with servers.running(cluster.dev_command("--partitions", "16"), b"ready"):
+        with cluster.running("--partitions", "16"):
             table = Table([cluster.client()]).create()
         running = Nodes(cluster)
         for node in range(NODES):

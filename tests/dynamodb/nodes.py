@@ -61,15 +61,11 @@ def is_open(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-class Cluster:
+class Cluster(servers.Cluster):
     """Three nodes, which are numbered from 0 here."""
 
     def __init__(self, program, folder, is_secure):
-        self.program = program
-        self.folder = folder
-        # Each node takes ten ports, and the DynamoDB ports follow these.
-        self.base_port = servers.free_ports(11 * NODES)
-        self.ports = [self.base_port + 10 * NODES + node for node in range(NODES)]
+        super().__init__(program, folder, NODES, "dynamodb")
         self.urls = [f"{'https' if is_secure else 'http'}://127.0.0.1:{port}" for port in self.ports]
         self.ca_file = str(folder / "secrets/ca.pem") if is_secure else None
         self.token_file = folder / "secrets/token"
@@ -85,13 +81,9 @@ class Cluster:
             config=CONFIG,
         )
 
-    def dev_command(self, *options):
-        ports = ["--base-port", str(self.base_port), "--dynamodb-port", str(self.ports[0])]
-        return [self.program, "dev", "--dynamodb", "--dir", str(self.folder), *ports, *options]
-
     def command(self, *words):
         login = ["--ca-file", self.ca_file, "--token-file", self.token_file] if self.ca_file else []
-        return [self.program, "--endpoints", f"127.0.0.1:{self.base_port}", *login, *words]
+        return [self.program, "--endpoints", self.endpoint, *login, *words]
 
     def run(self, *words, stdin=""):
         return subprocess.run(self.command(*words), input=stdin, capture_output=True, text=True, timeout=PATIENCE)
@@ -154,5 +146,5 @@ def started(program, *options, variables=()):
     """Runs a cluster with further options of `quoral dev`, and with variables as `NAME=VALUE`."""
     with tempfile.TemporaryDirectory(prefix="quoral-dynamodb-") as folder:
         cluster = Cluster(program, pathlib.Path(folder), "--secure" in options)
-        with servers.running(["env", *variables, *cluster.dev_command(*options)], b"ready"):
+        with cluster.running(*options, variables=variables):
             yield cluster
