@@ -19,6 +19,7 @@ struct State {
     /// For each direction of each connection.
     bytes_per_second: Option<u32>,
     keys_passed: usize,
+    fatal_text: Option<&'static str>,
     sockets: Vec<TcpStream>,
 }
 
@@ -88,7 +89,10 @@ impl Link {
             if self.state().is_cut {
                 continue;
             }
-            if to.write_all(&packet[..length]).is_err() {
+            let is_in_packet =
+                |text: &mut &str| packet[..length].windows(text.len()).any(|part| part == text.as_bytes());
+            let is_fatal = self.state().fatal_text.take_if(is_in_packet).is_some();
+            if is_fatal || to.write_all(&packet[..length]).is_err() {
                 break;
             }
             let keys = packet[..length].windows(KEY_PREFIX.len()).filter(|part| *part == KEY_PREFIX).count();
@@ -112,6 +116,11 @@ impl Link {
     /// From now on all bytes are lost, and neither end is told.
     pub fn cut(&self) {
         self.state().is_cut = true;
+    }
+
+    /// The next packet with this text is lost, and its connection is closed.
+    pub fn break_at(&self, text: &'static str) {
+        self.state().fatal_text = Some(text);
     }
 
     /// Closes the connections, because they have lost bytes.

@@ -20,6 +20,7 @@ use tonic::transport::Channel;
 
 use crate::client::wait_for_all;
 use crate::cluster::{Cluster, Node, READY_WITHIN, cli, eventually, in_one_line, said};
+use crate::link::Link;
 use crate::tombstones::{impatient, purged};
 use crate::transactions::run;
 
@@ -36,9 +37,15 @@ async fn started(nodes: u16) -> Cluster {
     cluster
 }
 
+/// The client has only this node, so it waits for it however slow the machine is.
 fn keyspace_at(node: &Node, name: &str) -> Keyspace {
     let builder = Client::builder().endpoints([node.client.to_string()]).routing(false);
-    builder.timeout(READY_WITHIN).connect_lazy().expect("an address").keyspace(name)
+    builder
+        .timeout(READY_WITHIN)
+        .silence_limit(READY_WITHIN)
+        .connect_lazy()
+        .expect("an address")
+        .keyspace(name)
 }
 
 /// The balances in `shop` and in `orders`, or in their copies with this suffix.
@@ -158,6 +165,16 @@ async fn another_node_goes_on_when_the_runner_dies_and_a_repeated_request_joins_
         if listed.contains("no restore is running") { Ok(()) } else { Err(listed) }
     });
     assert_eq!(balances(&cluster.nodes[1], "2").await, before);
+}
+
+#[tokio::test]
+async fn the_command_repeats_its_request_when_the_connection_breaks() {
+    let cluster = started(1).await;
+    let link = Link::to(cluster.nodes[0].client);
+    link.break_at("shop_copy");
+    let line = format!("history restore shop --as shop_copy --endpoints {}", link.address);
+    let (output, _) = crate::cluster::run(&Vec::from_iter(line.split(' ')), RESTORED_WITHIN);
+    assert!(output.status.success() && link.connections() > 1, "{}", said(&output));
 }
 
 #[tokio::test]

@@ -205,7 +205,8 @@ impl RestoreArgs {
         // The node files all waiting changes before it answers.
         let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
-        let begun = patient.client()?.call_with(Op::Write, request, send).await.map_err(not_found)?;
+        // A repeat joins the restore that the first request has begun.
+        let begun = patient.client()?.call_with(Op::NamedWrite, request, send).await.map_err(not_found)?;
         let begun = begun.restore.unwrap_or_default();
         let client = global.client()?;
         wait_for(&client, &begun).await?;
