@@ -3,7 +3,9 @@
 use quoral::proto::{self, batch_item, batch_status::Outcome};
 use tonic::Code;
 
-use crate::client::{self, Kv, assert_refused, bytes, get, get_r, kv, put};
+use crate::client::{
+    self, Kv, PATIENT_MS, assert_refused, bytes, get, get_r, kv, patient_get, patient_put, put,
+};
 use crate::cluster::Cluster;
 
 fn item(request: batch_item::Request) -> proto::BatchItem {
@@ -19,7 +21,7 @@ fn get_item(request: proto::GetRequest) -> proto::BatchItem {
 }
 
 fn delete_item(key: impl Into<Vec<u8>>) -> proto::BatchItem {
-    let request = proto::DeleteRequest { key: bytes(key), ..Default::default() };
+    let request = proto::DeleteRequest { key: bytes(key), timeout_ms: PATIENT_MS, ..Default::default() };
     item(batch_item::Request::Delete(request))
 }
 
@@ -116,12 +118,13 @@ async fn each_item_of_a_batch_has_its_own_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_items_and_one_key_in_order() {
     let mut cluster = Cluster::start(3);
+    client::wait_for_all(&cluster.all_clients(), 3).await;
     let kv = kv(cluster.nodes[1].client);
-    let puts = (0..1_000).map(|n| put_item(put(format!("key {n}"), format!("value {n}")))).collect();
-    let outcomes = run(&kv, puts, 30_000).await;
+    let puts = (0..1_000).map(|n| put_item(patient_put(format!("key {n}"), format!("value {n}")))).collect();
+    let outcomes = run(&kv, puts, PATIENT_MS).await;
     assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Put(_))), "{outcomes:?}");
-    let gets = (0..1_000).map(|n| get_item(get(format!("key {n}")))).collect();
-    let outcomes = run(&crate::client::kv(cluster.nodes[2].client), gets, 30_000).await;
+    let gets = (0..1_000).map(|n| get_item(patient_get(format!("key {n}")))).collect();
+    let outcomes = run(&crate::client::kv(cluster.nodes[2].client), gets, PATIENT_MS).await;
     for (n, outcome) in outcomes.iter().enumerate() {
         assert_eq!(found(outcome), [format!("value {n}")]);
     }
@@ -130,13 +133,13 @@ async fn a_thousand_items_and_one_key_in_order() {
     let mut items = Vec::new();
     for round in 0..20 {
         for key in ["a", "b", "c"] {
-            items.push(put_item(put(key, format!("{key} {round}"))));
-            items.push(get_item(get(key)));
+            items.push(put_item(patient_put(key, format!("{key} {round}"))));
+            items.push(get_item(patient_get(key)));
             items.push(delete_item(key));
-            items.push(get_item(get(key)));
+            items.push(get_item(patient_get(key)));
         }
     }
-    let outcomes = run(&kv, items, 30_000).await;
+    let outcomes = run(&kv, items, PATIENT_MS).await;
     for (at, of_key) in outcomes.chunks(4).enumerate() {
         let key = ["a", "b", "c"][at % 3];
         assert_eq!(found(&of_key[1]), [format!("{key} {}", at / 3)]);
@@ -145,7 +148,7 @@ async fn a_thousand_items_and_one_key_in_order() {
 
     // Many writes to one key take longer than the deadline. Items that had not begun by then were surely not
     // applied.
-    let puts = (0..1_000).map(|n| put_item(put("contended", n.to_string()))).collect();
+    let puts = (0..1_000).map(|n| put_item(patient_put("contended", n.to_string()))).collect();
     let outcomes = run(&kv, puts, 60).await;
     let done = outcomes.iter().take_while(|outcome| matches!(outcome, Outcome::Put(_))).count();
     let mut begun = done;
@@ -157,7 +160,7 @@ async fn a_thousand_items_and_one_key_in_order() {
         }
     }
     assert!(begun <= done + 1 && done < 1_000, "{done} done, {begun} begun");
-    let answer = kv.clone().get(get("contended")).await.expect("get").into_inner();
+    let answer = kv.clone().get(patient_get("contended")).await.expect("get").into_inner();
     let last = client::values(&answer)
         .first()
         .map_or(-1, |value| String::from_utf8_lossy(value).parse::<i64>().expect("a number"));

@@ -13,6 +13,9 @@ pub type Kv = KvClient<Channel>;
 
 /// How much later than its deadline a request may be answered on a busy machine.
 pub const MARGIN: Duration = Duration::from_millis(1_000);
+/// The deadline of a request whose time is not what the test is about. It is the longest that a node allows. An unoptimized node on
+/// a busy machine misses the deadlines of [`put`] and [`get`].
+pub const PATIENT_MS: u64 = 60_000;
 
 pub fn channel(at: SocketAddr) -> Channel {
     Endpoint::from_shared(format!("http://{at}"))
@@ -34,9 +37,9 @@ pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> proto::PutRequ
     proto::PutRequest { key: bytes(key), value: bytes(value), timeout_ms: 2_000, ..Default::default() }
 }
 
-/// A put for filling a cluster. With many at once, an unoptimized node on a busy machine misses the deadline of [`put`].
+/// A put with a deadline that a busy machine meets too.
 pub fn patient_put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> proto::PutRequest {
-    proto::PutRequest { timeout_ms: 30_000, ..put(key, value) }
+    proto::PutRequest { timeout_ms: PATIENT_MS, ..put(key, value) }
 }
 
 /// A put that waits for `w` replicas. A test that relies on a certain replica must wait for all of them.
@@ -46,6 +49,11 @@ pub fn put_w(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, w: u32) -> prot
 
 pub fn get(key: impl Into<Vec<u8>>) -> proto::GetRequest {
     proto::GetRequest { key: bytes(key), timeout_ms: 2_000, ..Default::default() }
+}
+
+/// A get with a deadline that a busy machine meets too.
+pub fn patient_get(key: impl Into<Vec<u8>>) -> proto::GetRequest {
+    proto::GetRequest { timeout_ms: PATIENT_MS, ..get(key) }
 }
 
 pub fn get_r(key: impl Into<Vec<u8>>, r: u32) -> proto::GetRequest {

@@ -9,8 +9,9 @@ use quoral::proto::{self, batch_item, batch_status, session_request, session_res
 use rustix::process::Signal;
 use tonic::{Code, Status};
 
-use crate::client::{self, bytes, get, kv, put, values};
+use crate::client::{self, PATIENT_MS, bytes, kv, patient_get, patient_put, put, values};
 use crate::cluster::{Cluster, cli, eventually, said};
+use crate::repair_now::links;
 use crate::sloppy::homes;
 
 /// All writes have the same partition key, so that they have the same home replicas.
@@ -80,7 +81,7 @@ impl Send {
         let request = proto::PutRequest {
             sort: bytes(self.sort.clone()),
             request_id: self.request_id(),
-            timeout_ms: 1_500,
+            timeout_ms: if matches!(spoil, Spoil::Nothing) { 1_500 } else { PATIENT_MS },
             ..put(KEY, "after")
         };
         match spoil {
@@ -159,6 +160,10 @@ async fn four_nodes(limits: &str) -> (Cluster, Vec<usize>, usize) {
     let bootstrap = cluster.bootstrap();
     cluster.nodes.iter().for_each(|node| node.configure("", &format!("{bootstrap}{limits}")));
     cluster.start_all();
+    // Each node must reach all others, and not only the three that have the key of `wait_for_all`.
+    for at in 0..4 {
+        links(&cluster, at, 3);
+    }
     client::wait_for_all(&cluster.all_clients(), 3).await;
     let (home, others) = homes(&cluster, KEY);
     (cluster, home, others[0])
@@ -169,7 +174,7 @@ async fn prepare(at: SocketAddr, sends: &[Send]) {
     let before = sends.iter().map(|send| proto::PutRequest {
         sort: bytes(send.sort.clone()),
         acks: Some(proto::put_request::Acks::W(3)),
-        ..put(KEY, "before")
+        ..patient_put(KEY, "before")
     });
     for result in client::for_each(before.collect(), 8, |put| async move { kv(at).put(put).await }).await {
         result.expect("all nodes run");
@@ -178,7 +183,7 @@ async fn prepare(at: SocketAddr, sends: &[Send]) {
 
 /// Whether `r` replicas return the write of a sort key instead of the value before it.
 async fn is_there(at: SocketAddr, sort: &str, r: u32) -> bool {
-    let request = proto::GetRequest { sort: bytes(sort), ..client::get_r(KEY, r) };
+    let request = proto::GetRequest { sort: bytes(sort), timeout_ms: PATIENT_MS, ..client::get_r(KEY, r) };
     let found = kv(at).get(request).await.expect("enough nodes run").into_inner();
     assert!(values(&found).iter().all(|value| value == "before" || value == "after"), "{found:?}");
     values(&found) != ["before"]
@@ -211,7 +216,7 @@ async fn f30_a_bad_request_is_refused_in_every_way_and_changes_nothing() {
             }
             assert!(!is_there(at, &send.sort, 3).await, "{send:?} was refused, but is found");
         }
-        let never = kv(at).get(get("never")).await.expect("not found is an answer").into_inner();
+        let never = kv(at).get(patient_get("never")).await.expect("not found is an answer").into_inner();
         assert!(!never.found);
     }
     cluster.check();

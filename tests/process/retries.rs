@@ -8,7 +8,7 @@ use quoral::proto;
 use rustix::process::Signal;
 use tonic::Code;
 
-use crate::client::{self, Kv, assert_refused, bytes, get, get_r, kv, put, values};
+use crate::client::{self, Kv, PATIENT_MS, assert_refused, bytes, get, get_r, kv, patient_get, put, values};
 use crate::cluster::{Cluster, cli, said};
 use crate::semantics::siblings_keyspace;
 
@@ -31,8 +31,12 @@ async fn a_retry_gets_the_first_answer_and_changes_nothing() {
     let carts = siblings_keyspace(&cluster).await;
     let mut kvs = kvs(&cluster);
     for (ids, keyspace, conflicts) in [(0, "default", "lww"), (1_000, &carts[..], "siblings")] {
-        let of = |request: proto::PutRequest| proto::PutRequest { keyspace: keyspace.into(), ..request };
-        let of_get = |key: &str| proto::GetRequest { keyspace: keyspace.into(), ..get(key) };
+        let of = |request: proto::PutRequest| proto::PutRequest {
+            keyspace: keyspace.into(),
+            timeout_ms: PATIENT_MS,
+            ..request
+        };
+        let of_get = |key: &str| proto::GetRequest { keyspace: keyspace.into(), ..patient_get(key) };
         let first = kvs[0].put(of(named(ids + 1, "k", "first"))).await.expect("put").into_inner();
         for kv in &mut kvs {
             let again = kv.put(of(named(ids + 1, "k", "first"))).await.expect("put").into_inner();
@@ -57,7 +61,9 @@ async fn a_retry_gets_the_first_answer_and_changes_nothing() {
                 let put = of(named(ids + 100 + round, &key, "v"));
                 async move { kv.put(put).await }
             });
-            assert!(attempts.await.iter().all(Result::is_ok));
+            for answer in attempts.await {
+                answer.expect("each attempt succeeds");
+            }
             let found = kvs[0].get(of_get(&key)).await.expect("get").into_inner();
             assert_eq!(values(&found), ["v"], "{conflicts}, round {round}");
         }
@@ -67,6 +73,7 @@ async fn a_retry_gets_the_first_answer_and_changes_nothing() {
             key: bytes("k"),
             context: kvs[0].get(of_get("k")).await.expect("get").into_inner().context,
             request_id: id(ids + 2),
+            timeout_ms: PATIENT_MS,
             ..Default::default()
         };
         let gone = kvs[2].delete(delete.clone()).await.expect("deleted").into_inner();

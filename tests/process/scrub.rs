@@ -14,7 +14,7 @@ use quoral::storage::{Batch, Storage, schema};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::client::{self, get_r, kv, patient_put, values};
+use crate::client::{self, PATIENT_MS, get_r, kv, patient_put, values};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, said};
 use crate::repair::metric;
 use crate::repair_now::links;
@@ -38,10 +38,15 @@ fn value_of(n: u32) -> Vec<u8> {
     format!("value {n} ").into_bytes().repeat(if n.is_multiple_of(10) { 3_000 } else { 1 })
 }
 
+/// Waits for all replicas, because these tests switch off what would repair a copy that a slow node has missed.
 pub async fn put_all(at: SocketAddr, keyspace: &'static str, count: u32) {
     let done = client::for_each((0..count).collect(), 16, move |n| async move {
-        let request =
-            proto::PutRequest { keyspace: keyspace.into(), ..patient_put(format!("key {n}"), value_of(n)) };
+        let acks = Some(proto::put_request::Acks::WLevel(proto::Level::All.into()));
+        let request = proto::PutRequest {
+            keyspace: keyspace.into(),
+            acks,
+            ..patient_put(format!("key {n}"), value_of(n))
+        };
         kv(at).put(request).await.map(drop)
     });
     for result in done.await {
@@ -52,7 +57,11 @@ pub async fn put_all(at: SocketAddr, keyspace: &'static str, count: u32) {
 /// Reads all keys, each from one replica. Every returned value must be right. Returns how many reads failed.
 pub async fn read_all(at: SocketAddr, keyspace: &'static str, count: u32) -> usize {
     let done = client::for_each((0..count).collect(), 16, move |n| async move {
-        let request = proto::GetRequest { keyspace: keyspace.into(), ..get_r(format!("key {n}"), 1) };
+        let request = proto::GetRequest {
+            keyspace: keyspace.into(),
+            timeout_ms: PATIENT_MS,
+            ..get_r(format!("key {n}"), 1)
+        };
         (n, kv(at).get(request).await)
     });
     let mut failed = 0;
