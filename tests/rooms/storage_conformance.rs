@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quoral::effort::effort;
+use quoral::effort::{ci_effort, effort};
 use quoral::storage::disk::{self, EngineKind};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, KeyValue, Storage, StorageError};
@@ -327,7 +327,8 @@ fn no_page_outgrows_the_log() {
         key.extend_from_slice(&i.to_be_bytes());
         key
     };
-    for i in 0..6_000u16 {
+    let long_keys: u16 = ci_effort(1_500, 6_000);
+    for i in 0..long_keys {
         let size = if i % 16 == 0 { 16_384 } else { 10 };
         put(&storage, &key(i.wrapping_mul(40_503)), &vec![0; size]);
         assert_eq!(std::fs::read_dir(dir.path().join("blobs")).expect("listed").count(), 0, "after {i}");
@@ -335,7 +336,7 @@ fn no_page_outgrows_the_log() {
     for i in 0..1_000u16 {
         put(&storage, &[b"0", &i.to_be_bytes()[..]].concat(), &vec![0; 16_384]);
     }
-    for i in 0..6_000u16 {
+    for i in 0..long_keys {
         delete(&storage, &key(i.wrapping_mul(40_503)));
     }
     storage.sync().expect("synced");

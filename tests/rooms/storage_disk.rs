@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use quoral::effort::ci_effort;
 use quoral::storage::disk::{self, DiskStorage, EngineKind, Options};
 use quoral::storage::engine::CompactionStep;
 use quoral::storage::{Batch, Storage, StorageError};
@@ -376,7 +377,7 @@ fn nothing_acknowledged_is_lost_in_a_power_cut() {
         return;
     }
     for engine in ENGINES {
-        cut_the_power(engine, [(40, false), (7, true)]);
+        cut_the_power(engine, [(40, false), (7, true)].into_iter().take(ci_effort(1, 2)));
     }
 }
 

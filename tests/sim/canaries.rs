@@ -12,6 +12,7 @@
 mod scripts;
 
 use quoral::canary::Canary;
+use quoral::effort::ci_effort;
 
 use self::scripts::{Script, script};
 use crate::draw::{Draw, Habit, draw};
@@ -87,11 +88,12 @@ fn first_find(canary: Canary, rule: &str) -> Option<(u64, String)> {
     (0..SEEDS_MAX).filter(may).find_map(|seed| finds(canary, rule, seed).map(|found| (seed, found)))
 }
 
-/// Each script is clean without its canary, and breaks the expected guarantee with it.
+/// Each script is clean without its canary, and breaks the expected guarantee with it. CI tries all canaries.
 #[test]
 fn canaries_are_found() {
     apart!();
-    if !has_canaries() || is_shared_out("canaries::canaries_are_found", &Canary::ALL) {
+    let canaries = Vec::from_iter(Canary::ALL.into_iter().step_by(ci_effort(3, 1)));
+    if !has_canaries() || is_shared_out("canaries::canaries_are_found", &canaries) {
         return;
     }
     for canary in Canary::ALL.into_iter().filter(|canary| is_wanted(*canary)) {

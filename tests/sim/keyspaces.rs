@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoral::effort::effort;
+use quoral::effort::{ci_effort, effort};
 use quoral::proto::{self, cluster_client::ClusterClient};
 use quoral::rpc::link;
 use quoral::storage::{Storage as _, schema};
@@ -250,7 +250,7 @@ fn a_node_that_missed_a_drop_deletes_its_records_too() {
     cluster.client("after", async move {
         let mut found = 0;
         for node in &clients {
-            for turn in 0..320 {
+            for turn in (0..320).step_by(ci_effort(10, 1)) {
                 let request = proto::GetRequest {
                     keyspace: "carts".into(),
                     key: format!("k{turn}").into(),

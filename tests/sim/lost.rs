@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quoral::effort::ci_effort;
 use quoral::replica::lost::{all_records, scan_around};
 use quoral::replica::stored::LoadError;
 use quoral::ring::transition::plans::StagedChange;
@@ -227,13 +228,13 @@ fn a_copy_that_counts_for_an_open_put_is_not_healed_to_an_older_version() {
 #[test]
 fn healing_reads_from_no_replica_before_the_puts_of_all_have_ended() {
     apart!();
-    let read = ["record", "range"].map(|damage| {
-        read_after_healing(1, damage, 2, |cluster| {
+    for damage in ["record", "range"].into_iter().take(ci_effort(1, 2)) {
+        let read = read_after_healing(1, damage, 2, |cluster| {
             cluster.hosts[0].storage.set_sync_takes(2 * SLOW_SYNC);
             cluster.sim.set_link_latency("n1", "n3", Duration::from_millis(400));
-        })
-    });
-    assert_eq!(read, [3; 2], "a get with r = 1 misses a put that its node has acknowledged");
+        });
+        assert_eq!(read, 3, "{damage}: a get with r = 1 misses a put that its node has acknowledged");
+    }
 }
 
 #[test]

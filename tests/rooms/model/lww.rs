@@ -14,6 +14,7 @@
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
+use quoral::effort::ci_effort;
 use quoral::types::ids::NodeId;
 use quoral::types::limits::CLOCK_SKEW_DEFAULT;
 use quoral::types::time::WallMs;
@@ -291,7 +292,7 @@ impl Start for Setup {
 /// F16, and guarantee G4 for `lww` keyspaces.
 #[test]
 fn f16_a_finished_write_never_beats_a_later_one() {
-    assert_sound(SOUND, 6, 150_000);
+    assert_sound(SOUND, ci_effort(5, 6), ci_effort(15_000, 150_000));
     assert_sound(Setup { writes: 2, ..SOUND }, 8, 20_000);
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quoral::effort::effort;
+use quoral::effort::{ci_effort, effort};
 use quoral::node::store::offers::OVERRULED;
 use quoral::proto::GetRequest;
 use quoral::quorum::recall::Memory;
@@ -367,8 +367,8 @@ fn run(scenario: &Scenario) -> Played {
 fn seeds() {
     apart!();
     let Some(seeds) = crate::seeds() else {
-        // The quick ones have a level that rises, a replaced node and a lost disk.
-        let seeds = effort(21..24, 0..60).map(|seed| format!("{seed}..{}", seed + 1));
+        // Seed 23 has a level that rises, a replaced node and a lost disk.
+        let seeds = effort(ci_effort(23, 21)..24, 0..60).map(|seed| format!("{seed}..{}", seed + 1));
         let failed = run_each(TEST, crate::SEEDS, seeds.collect());
         assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");
         return;

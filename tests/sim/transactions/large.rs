@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quoral::effort::ci_effort;
 use quoral::replica::hold_list::HoldList;
 use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::{HOLD_PATIENCE, LARGE_TRANSACTION_KEYS, LARGE_TRANSACTION_TIMEOUT};
@@ -84,7 +85,8 @@ fn run_until(stage: &mut Stage, keys: usize, moment: Moment) {
 fn a_thousand_keys_are_whole_and_free_soon_after_their_runner_has_crashed() {
     apart!();
     play(ReleaseLevel::NEWEST, |stage| {
-        for (number, moment, expected) in [(1, Moment::Held, 0), (2, Moment::Releasing, 2)] {
+        let crashes = [(1, Moment::Held, 0), (2, Moment::Releasing, 2)];
+        for (number, moment, expected) in crashes.into_iter().take(ci_effort(1, 2)) {
             stage.spawn([
                 async move { assert_eq!(set(RUNNER, 0..LARGE_TRANSACTION_KEYS, number).await, None) },
             ]);

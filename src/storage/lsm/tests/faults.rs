@@ -21,6 +21,7 @@ use rustix::io::Errno;
 
 use super::faulty_disk::{Fault, FaultyDisk, Plan};
 use super::*;
+use crate::effort::ci_effort;
 use crate::storage::Storage as _;
 use crate::storage::commit_log::{FlushStep, Logged};
 
@@ -295,7 +296,12 @@ fn run_plans(seed: u64, fault: Fault, threads: usize, stride: usize) -> Vec<Stri
 }
 
 fn at_each_operation(seed: u64, fault: Fault) {
-    let hits = run_plans(seed, fault, 1, 1);
+    let stride = ci_effort(5, 1);
+    let hits = run_plans(seed, fault, 1, stride);
+    // Only a run through all operations shows what the workload has.
+    if stride > 1 {
+        return;
+    }
     assert!((200..1_000).contains(&hits.len()), "the workload has {} operations", hits.len());
     let hits: BTreeSet<String> = hits.into_iter().collect();
     for rare in

@@ -1,5 +1,7 @@
 //! The canaries: each rule of `src/quorum/cas/mod.rs` is left out of a search that finds nothing with all rules.
 
+use quoral::effort::ci_effort;
+
 use super::cluster::explore;
 use super::searches::*;
 use super::setup::{Rule, Setup};
@@ -50,8 +52,10 @@ fn rule_6_a_copy_is_no_vote() {
 #[test]
 fn rule_7_a_lost_disk_is_fenced_and_refilled() {
     assert_needed(Rule::RefillCopies, LOST_DISK);
-    assert_needed(Rule::RefillFences, LOST_DISK);
-    assert_needed(Rule::FenceHasTwoSteps, LOST_DISK);
+    if ci_effort(false, true) {
+        assert_needed(Rule::RefillFences, LOST_DISK);
+        assert_needed(Rule::FenceHasTwoSteps, LOST_DISK);
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Every order of some steps, from the states in which the rules matter. The same searches must find the canaries.
 
 use quoral::canary::Canary;
+use quoral::effort::ci_effort;
 use quoral::ring::transition::quorum::Quorum;
 
 use super::checks::Flaw;
@@ -161,7 +162,7 @@ const ABORTED: Setup = Setup {
     ..MOVING
 };
 
-/// Each has its depth.
+/// Each has its depth in CI.
 pub const CASES: [(Setup, usize); 14] = [
     (START, 6),
     (NOW, 6),
@@ -179,22 +180,22 @@ pub const CASES: [(Setup, usize); 14] = [
     (ABORTED, 6),
 ];
 
-fn assert_cases_sound(deeper: usize) {
+fn assert_cases_sound(change_depth: fn(usize) -> usize) {
     for (setup, depth) in CASES {
         let _guard = canaries::keep_out();
-        assert_sound(setup, depth + deeper, 100);
+        assert_sound(setup, change_depth(depth), ci_effort(10, 100));
     }
 }
 
 #[test]
 fn every_order_keeps_the_promises() {
-    assert_cases_sound(0);
+    assert_cases_sound(|depth| ci_effort(depth - 1, depth));
 }
 
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn every_order_of_two_more_steps_keeps_the_promises() {
-    assert_cases_sound(2);
+    assert_cases_sound(|depth| depth + 2);
 }
 
 /// Searches the case to the depth at which it is sound without a canary.

@@ -2,13 +2,18 @@
 //!
 //! Rule 14 is about votes on cluster maps, which this model does not know. `src/ring/transition/tests.rs` tests it.
 
+use quoral::effort::ci_effort;
+
 use super::setup::{Canary, Pace, Setup};
 use super::world::Flaw;
 use super::{ONE_CHANGE, ONE_OWNER_AND_A_DELETE, STRICT, THERE_AND_BACK, assert_sound, explore};
 
 /// The search finds this flaw if the rule is left out, and none if it is kept.
 fn assert_needed(canary: Canary, setup: Setup, flaw: Flaw) {
-    assert_sound(setup, 100);
+    // This search takes far longer than the other, which ends at the first flaw.
+    if ci_effort(false, true) {
+        assert_sound(setup, 100);
+    }
     assert_found(canary, setup, flaw);
 }
 

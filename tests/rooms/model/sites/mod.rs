@@ -12,7 +12,7 @@ mod site;
 mod world;
 
 use quoral::canary::Canary;
-use quoral::effort::effort;
+use quoral::effort::{ci_effort, effort};
 use quoral::feed::mirror::Side;
 use quoral::types::policy::Conflicts::{self, Lww, Siblings};
 use rand::seq::IndexedRandom as _;
@@ -120,7 +120,7 @@ const ADDED: Setup = Setup {
 const SHARED_ID: Setup =
     Setup { nodes: [1; 3], first: &[], budget: Budget { changes: 1, ..START.budget }, ..START };
 
-/// Each has its depth in `cargo test`.
+/// Each has its depth in CI.
 const CASES: [(Setup, usize); 8] =
     [(START, 4), (PAUSED, 3), (RESTING, 3), (REMOVED, 4), (THREE, 2), (LATE, 3), (ADDED, 4), (SHARED_ID, 3)];
 
@@ -129,7 +129,8 @@ fn every_order_keeps_deletes_and_ends_equal() {
     for (setup, depth) in CASES {
         for conflicts in [Lww, Siblings] {
             let _guard = canaries::keep_out();
-            assert_sound(Setup { conflicts, ..setup }, effort(depth, depth + 2), 50);
+            let depth = effort(ci_effort(depth - 1, depth), depth + 2);
+            assert_sound(Setup { conflicts, ..setup }, depth, ci_effort(10, 50));
         }
     }
 }

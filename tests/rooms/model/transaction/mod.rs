@@ -7,6 +7,8 @@
 mod actor;
 mod world;
 
+use quoral::effort::ci_effort;
+
 use self::Role::{Get, Job, Purge, Rival, Script, Snapshot, Transact, Write};
 use super::{assert_found, assert_sound, effort};
 
@@ -131,7 +133,9 @@ fn assert_sound_at_both_levels(setup: Setup) {
 #[test]
 fn a_transaction_is_atomic_beside_writes_reads_and_the_job() {
     assert_sound_at_both_levels(CHECKED);
-    assert_sound(opening(setup(&[Transact, Write, Job], effort(0, 1))), TO_THE_END, 100);
+    if ci_effort(false, true) {
+        assert_sound(opening(setup(&[Transact, Write, Job], effort(0, 1))), TO_THE_END, 100);
+    }
     assert_sound(opening(setup(&[Transact, Job], effort(1, 2))), TO_THE_END, 100);
     for roles in [&[Transact, Write], &[Transact, Get], &[Transact, Snapshot]] {
         assert_sound_at_both_levels(setup(roles, effort(1, 2)));

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::effort::ci_effort;
 use crate::node::store::vote_batch::VoteBatch;
 use crate::storage::{KeyValue, StorageError};
 use crate::types::time::Mono;
@@ -77,7 +78,7 @@ fn any_offer() -> impl Strategy<Value = (u8, u8, Kind, u64, bool)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: ci_effort(16, 64), ..ProptestConfig::default() })]
 
     #[test]
     fn a_group_has_the_result_of_its_offers_one_by_one(
