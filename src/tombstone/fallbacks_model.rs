@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
 use super::{Members, Reporter, Reports};
+use crate::effort::ci_effort;
 use crate::hinted::kept::OnlyCopies;
 use crate::hinted::queue::{self, AGELESS, Book, Hint, Limits};
 use crate::storage::Storage as _;
@@ -22,8 +23,6 @@ use crate::types::ids::{MapVersion, NodeId};
 use crate::types::time::{Mono, WallMs};
 
 const TICK: Duration = Duration::from_secs(1);
-/// That is enough for a probation, for a hint to be gone, and for a restart after that.
-const TICKS: u64 = 6;
 const REPLICA: usize = 0;
 const READER: usize = 1;
 const FALLBACK: usize = 2;
@@ -205,7 +204,8 @@ impl Model {
 
     /// Calls `then` with each change that can follow this state.
     fn changes(self, world: &World, then: &mut dyn FnMut(Change<'_>)) {
-        if world.tick < TICKS {
+        // Four ticks are enough for a probation and for a hint to be gone, and six for a restart after that.
+        if world.tick < ci_effort(4, 6) {
             then(&|world| world.tick += 1);
         }
         then(&|world| self.ask(world, &[REPLICA, READER]));
