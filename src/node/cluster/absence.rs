@@ -12,18 +12,24 @@ use std::time::Duration;
 use super::maps::Maps;
 use crate::node::peers::links::Links;
 use crate::ring::layout::ClusterMap;
-use crate::types::error::{Applied, Cause, Failure};
+use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::MapVersion;
 use crate::types::limits::TIMEOUT_DEFAULT;
 
-/// Whether a failure says only that the cluster map lacks something: a keyspace, an index, a feed, or the end of a restore.
-pub fn rests_on_map(failure: &Failure) -> bool {
+/// Whether a failure says only that the cluster map lacks something. `may_change` judges the other refusals of a keyspace.
+fn is_lack(failure: &Failure, may_change: impl Fn(&Invalid) -> bool) -> bool {
     let is_about_map = match failure.own_cause() {
         Some(Cause::UnknownKeyspace(_) | Cause::UnknownIndex { .. }) => true,
-        Some(Cause::Invalid(invalid)) => invalid.field == "keyspace",
+        Some(Cause::Invalid(invalid)) => invalid.field == "keyspace" && may_change(invalid),
         _ => false,
     };
     is_about_map && failure.applied == Applied::No
+}
+
+/// Whether this is the refusal of a keyspace that a restore has closed in `map`.
+fn is_of_closed(map: &ClusterMap, refusal: &Invalid) -> bool {
+    let mut closed = map.modes.restoring.keys().filter_map(|id| map.keyspace_by_id(*id));
+    closed.any(|keyspace| map.modes.check_open(keyspace).as_ref() == Err(refusal))
 }
 
 /// Whether a refusal that the map `judged_by` has caused is also right by the map `decided`.
@@ -43,9 +49,24 @@ impl Maps {
         tokio::time::timeout(within, Box::pin(self.of_majority(links))).await.ok()?.ok()
     }
 
-    /// Replaces each of these refusals that may be wrong. All must [rest on the map](rests_on_map).
-    pub async fn confirm_all(&self, links: &Links, within: Duration, refusals: Vec<&mut Failure>) {
-        let judged_by = self.current().version;
+    /// Whether a newer map than `judged_by` can lift the refusal of a request for keys: it may have the keyspace, the index, or the end
+    /// of a restore. A mistake such as a condition in an `lww` keyspace is final.
+    pub fn rests_on_map(&self, judged_by: MapVersion, failure: &Failure) -> bool {
+        is_lack(failure, |refusal| {
+            let map = self.current();
+            map.version != judged_by || is_of_closed(&map, refusal)
+        })
+    }
+
+    /// Replaces each of these refusals that may be wrong. All must [rest on the map](Maps::rests_on_map). `judged_by` must be read
+    /// before the request is judged, because a newer map may arrive meanwhile.
+    pub async fn confirm_all(
+        &self,
+        links: &Links,
+        within: Duration,
+        judged_by: MapVersion,
+        refusals: Vec<&mut Failure>,
+    ) {
         let decided = self.decided(links, within).await;
         for refusal in refusals {
             let state = match &decided {
@@ -57,19 +78,18 @@ impl Maps {
         }
     }
 
-    /// Passes on a failure, unless it may be the fault of an old map.
-    pub async fn confirm(&self, links: &Links, within: Duration, mut failure: Failure) -> Failure {
-        if rests_on_map(&failure) {
-            self.confirm_all(links, within, vec![&mut failure]).await;
+    /// Passes on the result of looking up a keyspace, its feed or its history in the map `judged_by`, unless an old map may have failed it.
+    pub async fn confirmed<T>(
+        &self,
+        links: &Links,
+        judged_by: MapVersion,
+        mut result: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if let Err(failure) = &mut result
+            && is_lack(failure, |_| true)
+        {
+            self.confirm_all(links, TIMEOUT_DEFAULT, judged_by, vec![failure]).await;
         }
-        failure
-    }
-
-    /// Does the same for the result of a call that has no deadline.
-    pub async fn confirmed<T>(&self, links: &Links, result: Result<T, Failure>) -> Result<T, Failure> {
-        match result {
-            Ok(done) => Ok(done),
-            Err(failure) => Err(self.confirm(links, TIMEOUT_DEFAULT, failure).await),
-        }
+        result
     }
 }

@@ -145,7 +145,7 @@ impl Maps {
         Ok(if stored.version() == asked { stored } else { Acceptor::new(asked) })
     }
 
-    /// Must come before a change that is refused, or found needless, without a vote. An old map must not judge that.
+    /// Comes before a change that is refused, or found needless, without a vote. Fails if no majority tells its map.
     pub async fn catch_up(&self, links: &Links) -> Result<Arc<ClusterMap>, Failure> {
         let decided = self.decided(links, TIMEOUT_DEFAULT).await;
         decided.ok_or_else(|| unreachable(Applied::No, self.current().voters().count(), self, links))

@@ -34,10 +34,11 @@ impl History {
     ) -> Result<RestoreView, RestoreError> {
         let Consensus { maps, links, .. } = &*self.consensus;
         let running = |map: &ClusterMap| RestoreView::of(map, map.restore_like(request)?);
-        let map = maps.catch_up(links).await?;
-        if let Some(view) = running(&map) {
+        let decided = maps.catch_up(links).await;
+        if let Some(view) = running(&maps.current()) {
             return Ok(view);
         }
+        let map = decided?;
         let outset = self.outset(&map, request).await?;
         // A small restore may have left the map by the time that `change` returns.
         let view = Mutex::new(None);

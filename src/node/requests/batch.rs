@@ -27,7 +27,6 @@ use tokio::task::JoinSet;
 use super::Coordinator;
 use crate::api::batch::{BatchRequest, Item, ItemDone, ItemOutcome};
 use crate::api::guard::{Permit, Permitted};
-use crate::node::cluster::absence::rests_on_map;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::limits::{BATCH_ANSWER_BYTES, BATCH_WIDTH};
 use crate::types::time::Mono;
@@ -69,6 +68,7 @@ impl Coordinator {
         began: Mono,
     ) -> Vec<ItemOutcome> {
         let deadline = began + request.timeout;
+        let judged_by = self.map.borrow().version;
         let (chains, mut outcomes) = chains(request.items);
         let found = Arc::new(AtomicUsize::new(0));
         let run = |item: Item| {
@@ -82,9 +82,10 @@ impl Coordinator {
         let mut outcomes: Vec<_> =
             outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|| Err(lost()))).collect();
         let failures = outcomes.iter_mut().filter_map(|outcome| outcome.as_mut().err());
-        let refusals: Vec<_> = failures.filter(|failure| rests_on_map(failure)).collect();
+        let refusals: Vec<_> =
+            failures.filter(|failure| self.maps.rests_on_map(judged_by, failure)).collect();
         if !refusals.is_empty() {
-            self.maps.confirm_all(&self.links, self.left(deadline), refusals).await;
+            self.maps.confirm_all(&self.links, self.left(deadline), judged_by, refusals).await;
         }
         outcomes
     }

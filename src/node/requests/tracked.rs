@@ -18,7 +18,7 @@ use crate::ring::route::KeyspaceRef;
 use crate::telemetry::finished::{RequestOutcome, Verb};
 use crate::telemetry::top::report::{OK, SlowRequest, Subject};
 use crate::types::error::{Cause, Failure};
-use crate::types::ids::{KeyspaceId, NodeId};
+use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::key::Key;
 use crate::types::limits::FAIR_TIMEOUT;
 use crate::types::policy::{Keyspace, Level};
@@ -48,6 +48,8 @@ enum Source {
         keyspace: Option<KeyspaceRef>,
         permit: Permit,
         demand: Demand,
+        /// The cluster map when the request began.
+        judged_by: MapVersion,
     },
     Peer {
         node: NodeId,
@@ -86,7 +88,14 @@ impl Coordinator {
     }
 
     fn of_client(&self, verb: Verb, keyspace: &str, permit: Permit, demand: Demand) -> Source {
-        Source::Client { verb, keyspace: KeyspaceRef::named(&self.map.borrow(), keyspace), permit, demand }
+        let map = self.map.borrow();
+        Source::Client {
+            verb,
+            keyspace: KeyspaceRef::named(&map, keyspace),
+            permit,
+            demand,
+            judged_by: map.version,
+        }
     }
 
     /// Begins to track any write of a client, also a conditional one.
@@ -164,10 +173,14 @@ impl Coordinator {
 
 impl Tracked<'_> {
     /// Passes on the failure of a client's request, unless it may be the fault of an old cluster map.
-    pub async fn confirm(&self, failure: Failure) -> Failure {
-        let Source::Client { demand, .. } = &self.source else { return failure };
+    pub async fn confirm(&self, mut failure: Failure) -> Failure {
+        let Source::Client { demand, judged_by, .. } = &self.source else { return failure };
         let node = self.coordinator;
-        node.maps.confirm(&node.links, node.left(self.began + demand.timeout), failure).await
+        if node.maps.rests_on_map(*judged_by, &failure) {
+            let within = node.left(self.began + demand.timeout);
+            node.maps.confirm_all(&node.links, within, *judged_by, vec![&mut failure]).await;
+        }
+        failure
     }
 
     /// Counts the request with this result. Returns the time of its end.

@@ -8,6 +8,7 @@ use crate::ring::layout::ClusterMap;
 use crate::security::login::Caller;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::LogId;
+use crate::types::policy::Conflicts;
 use crate::wire::history_cursor;
 
 impl NodeService {
@@ -32,7 +33,12 @@ impl NodeService {
             return Ok(FoundLog { id, log: log.clone(), map: map.clone() });
         }
         self.guard.know_table(&map, caller, "history", keyspace)?;
-        self.maps.confirmed(&self.coordinator.links, Err(why_not(&map, keyspace))).await
+        let refusal = Err(why_not(&map, keyspace));
+        // No newer map gives such a keyspace a history.
+        if map.keyspace(keyspace).is_some_and(|known| known.conflicts != Conflicts::Cas) {
+            return refusal;
+        }
+        self.maps.confirmed(&self.coordinator.links, map.version, refusal).await
     }
 }
 

@@ -129,7 +129,7 @@ impl IndexHandler for NodeService {
             self.coordinator.admission.check_serving()?;
             let map = self.maps.current();
             let known = self.guard.know(&map, caller, "list indexes", keyspace);
-            self.maps.confirmed(&self.coordinator.links, known).await?;
+            self.maps.confirmed(&self.coordinator.links, map.version, known).await?;
             let builds = if with_builds { self.builds(&map).await } else { Vec::new() };
             let mut views = index_views(&map, &builds);
             views.retain(|view| view.keyspace == keyspace);

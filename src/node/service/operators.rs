@@ -494,13 +494,18 @@ impl ClusterHandler for NodeService {
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
             let mut edit = Edit::new(change.clone(), if_version);
+            let links = &self.coordinator.links;
             let by_own_map = edit.next(&self.maps.current());
-            if let Ok(Next::Done(..)) | Err(KeyspaceError::Unknown(_) | KeyspaceError::Index(_)) = by_own_map
-            {
-                self.maps.catch_up(&self.coordinator.links).await.map_err(ChangeKeyspaceError::Failed)?;
+            match by_own_map {
+                // A program that sets up its keyspaces at each start must also start beside a minority.
+                Ok(Next::Done(..)) => _ = self.maps.catch_up(links).await,
+                Err(KeyspaceError::Unknown(_) | KeyspaceError::Index(_)) => {
+                    self.maps.catch_up(links).await.map_err(ChangeKeyspaceError::Failed)?;
+                }
+                Ok(Next::Propose(..)) | Err(_) => {}
             }
             self.drain_before(&change).await;
-            let changed = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
+            let changed = self.maps.change_keyspaces(links, edit).await;
             changed.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
                     ChangeKeyspaceError::Invalid(invalid)
@@ -554,8 +559,9 @@ impl ClusterHandler for NodeService {
         };
         let (ExplainRequest { keyspace, key }, permit) = request.into_parts();
         audited(entry, async move {
+            let judged_by = self.maps.current().version;
             let route = self.coordinator.route(permit, &keyspace, key.partition_key());
-            let route = self.maps.confirmed(&self.coordinator.links, route).await?;
+            let route = self.maps.confirmed(&self.coordinator.links, judged_by, route).await?;
             let map = route.map.clone();
             let list = preference_list(&map, &route.keyspace, route.partition);
             let key = StoredKey::new(route.partition, route.keyspace.id, key);

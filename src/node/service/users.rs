@@ -85,7 +85,12 @@ impl NodeService {
     async fn decide(&self, edit: &UserEdit) -> Result<(), ChangeUserError> {
         let _admitted = self.coordinator.admission.admit(0)?;
         let links = &self.coordinator.links;
-        self.maps.catch_up(links).await?;
+        // Without a majority, a change that is needless still succeeds. But a refusal may come from an old map.
+        if let Err(failure) = self.maps.catch_up(links).await
+            && edit.applied(&self.maps.current(), false).is_err()
+        {
+            return Err(failure.into());
+        }
         let next = |map: &ClusterMap, is_in_doubt| {
             let access = edit.applied(map, is_in_doubt)?;
             Ok((access != *map.access).then(|| self.with_access(map, access)).transpose()?)

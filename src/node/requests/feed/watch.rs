@@ -118,17 +118,19 @@ impl Watch {
         node.admission.check_serving()?;
         let (request, permit) = request.into_parts();
         let cursor = (!request.cursor.is_empty()).then(|| Cursor::decode(&request.cursor)).transpose()?;
-        let mut found = subject_in(node.maps.current(), &request, permit, cursor.as_ref());
+        let mut map = node.maps.current();
+        let mut found = subject_in(map.clone(), &request, permit, cursor.as_ref());
         if found.is_err() {
             // A client does not try again after most of these errors, so they must not come from an old map.
-            found = subject_in(node.maps.newest(&node.links).await, &request, permit, cursor.as_ref());
+            map = node.maps.newest(&node.links).await;
+            found = subject_in(map.clone(), &request, permit, cursor.as_ref());
         }
         if found.is_err() && cursor.is_some() && !node.maps.reaches_majority(&node.links) {
             return Err(Failure::early(Cause::NotServing(
                 "cut off, and may not know the feed of this cursor".into(),
             )));
         }
-        let (route, subject) = node.maps.confirmed(&node.links, found).await?;
+        let (route, subject) = node.maps.confirmed(&node.links, map.version, found).await?;
         let prefix = request.partition_key.as_deref().map(schema::partition_key_prefix);
         let scope = Scope {
             only: prefix.map(|prefix| FeedKey { partition: route.partition, suffix: prefix.into() }),
