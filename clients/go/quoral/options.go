@@ -101,6 +101,9 @@ func Limit(rows int) Option { return Option{"Limit", func(s *settings) { s.limit
 // Reverse goes from the last sort key or term to the first.
 func Reverse() Option { return Option{"Reverse", func(s *settings) { s.reverse = true }} }
 
+// Strict keeps a scan from asking fallbacks, even in a sloppy keyspace. It then fails if too few home replicas answer.
+func Strict() Option { return Option{"Strict", func(s *settings) { s.isStrict = true }} }
+
 // FromStart lets a watch bring all that is stored, too.
 func FromStart() Option { return Option{"FromStart", func(s *settings) { s.fromStart = true }} }
 

@@ -19,9 +19,9 @@ const (
 )
 
 // Scan yields the rows of a partition key in the order of their sort keys, or all rows of the keyspace if key is empty.
-// An error is the last thing that it yields. Options: [Prefix], [Range], [Limit], [Reverse], [R].
+// An error is the last thing that it yields. Options: [Prefix], [Range], [Limit], [Reverse], [R], [Strict].
 func (k *Keyspace) Scan(ctx context.Context, key string, options ...Option) iter.Seq2[Row, error] {
-	s, err := parse("Scan", options, "Prefix", "Range", "Limit", "Reverse", "R")
+	s, err := parse("Scan", options, "Prefix", "Range", "Limit", "Reverse", "R", "Strict")
 	return k.pages(key, s).rows(ctx, err)
 }
 
@@ -36,7 +36,7 @@ type ScanPage struct {
 // ScanPages is like [Keyspace.Scan], but yields pages, which say whether a sloppy quorum has answered.
 func (k *Keyspace) ScanPages(ctx context.Context, key string, options ...Option) iter.Seq2[ScanPage, error] {
 	return func(yield func(ScanPage, error) bool) {
-		s, err := parse("ScanPages", options, "Prefix", "Range", "Limit", "Reverse", "R")
+		s, err := parse("ScanPages", options, "Prefix", "Range", "Limit", "Reverse", "R", "Strict")
 		for pages := k.pages(key, s); err == nil && pages.wanted > 0; {
 			var got page[Row]
 			if got, err = pages.next(ctx); err == nil && !yield(ScanPage{Rows: got.rows, Sloppy: got.isSloppy}, nil) {
@@ -131,7 +131,7 @@ func (p pager[T]) rows(ctx context.Context, refusal error) iter.Seq2[T, error] {
 // Count reads the rows that [Keyspace.Scan] would yield with the same arguments, and returns their number. It asks no
 // fallbacks, because a number can't say that rows may be missing.
 func (k *Keyspace) Count(ctx context.Context, key string, options ...Option) (count int, err error) {
-	s, err := parse("Count", options, "Prefix", "Range", "Limit", "Reverse", "R")
+	s, err := parse("Count", options, "Prefix", "Range", "Limit", "Reverse", "R", "Strict")
 	s.isStrict = true
 	return countRows(k.pages(key, s).rows(ctx, err))
 }

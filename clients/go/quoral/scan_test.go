@@ -31,7 +31,10 @@ func TestAPageSaysThatItIsSloppyAndANumberAsksNoFallbacks(t *testing.T) {
 	if _, err := k.DeleteAll(t.Context(), "cart"); err != nil {
 		t.Error(err)
 	}
-	if !slices.Equal(strict, []bool{false, true, true}) {
-		t.Errorf("the strict scans were %v, must be those of Count and DeleteAll", strict)
+	if _, err := countRows(k.Scan(t.Context(), "cart", Strict())); err != nil {
+		t.Error(err)
+	}
+	if !slices.Equal(strict, []bool{false, true, true, true}) {
+		t.Errorf("the strict scans were %v, must be all but the first", strict)
 	}
 }

@@ -32,7 +32,7 @@ export const checkOptions = {
   add: only(...ADD, ...CALL),
   touch: only(...TOUCH, ...CALL),
   transactionKey: only(...TRANSACTION_KEY),
-  scan: only('key', 'prefix', 'start', 'end', 'limit', 'reverse', 'r', ...CALL),
+  scan: only('key', 'prefix', 'start', 'end', 'limit', 'reverse', 'r', 'strict', ...CALL),
   query: only('key', 'eq', 'prefix', 'start', 'end', 'limit', 'reverse', 'cursor', 'r', ...CALL),
   createIndex: only('number', 'perKey', ...CALL),
   indexes: only('builds', ...CALL),

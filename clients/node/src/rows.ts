@@ -33,8 +33,8 @@ export async function* paged<Page extends { rows: readonly unknown[]; cursor: Bu
   }
 }
 
-/** A page of a scan is the first message of a stream. Without `sloppy`, the keyspace decides whether fallbacks are asked. */
-export async function* scanPages(transport: Transport, keyspace: string, options: ScanOptions, sloppy?: boolean): AsyncGenerator<ScanPage> {
+/** A page of a scan is the first message of a stream. Without `strict`, the keyspace decides whether fallbacks are asked. */
+export async function* scanPages(transport: Transport, keyspace: string, options: ScanOptions): AsyncGenerator<ScanPage> {
   const request = {
     keyspace,
     key: options.key === undefined ? check.EMPTY : check.notEmpty('key', options.key),
@@ -43,7 +43,7 @@ export async function* scanPages(transport: Transport, keyspace: string, options
     end: check.optionalBytes('end', options.end),
     reverse: check.flag('reverse', options.reverse),
     cursor: check.EMPTY as Buffer,
-    sloppy,
+    sloppy: check.flag('strict', options.strict) ? false : undefined,
     ...check.level('r', options.r),
   };
   const found = paged(transport, options, request, async (attempt, fields) => {
@@ -56,7 +56,7 @@ export async function* scanPages(transport: Transport, keyspace: string, options
 
 /** The rows for a call that returns only their number. It asks no fallbacks, because a number can't say that rows may be missing. */
 export async function* strictPages(transport: Transport, keyspace: string, options: ScanOptions): AsyncGenerator<Entry[]> {
-  for await (const { rows } of scanPages(transport, keyspace, options, false)) yield [...rows];
+  for await (const { rows } of scanPages(transport, keyspace, { ...options, strict: true })) yield [...rows];
 }
 
 /** Splits items into batches that a node takes. A value that is larger than a batch goes alone. */

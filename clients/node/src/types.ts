@@ -105,6 +105,8 @@ export interface ScanOptions extends PrefixOptions, Pick<GetOptions, 'r'> {
   limit?: number;
   /** From the last sort key to the first. This needs `key`. */
   reverse?: boolean;
+  /** Asks no fallbacks, even in a sloppy keyspace. The scan then fails if too few home replicas answer. */
+  strict?: boolean;
 }
 
 /** One answer to a scan. */

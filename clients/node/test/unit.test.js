@@ -201,7 +201,8 @@ test('a page says that it is sloppy, and a number asks no fallbacks', async (t) 
   assert.deepEqual((await keyspace.scanPages({ key: 'cart' }).next()).value, { rows: [], sloppy: true });
   await keyspace.count('cart');
   await keyspace.deleteAll('cart');
-  assert.deepEqual(asked, [undefined, false, false]);
+  await keyspace.scan({ key: 'cart', strict: true }).next();
+  assert.deepEqual(asked, [undefined, false, false, false]);
 });
 
 test('a watch that goes on waits longer for its node than a request does', async (t) => {

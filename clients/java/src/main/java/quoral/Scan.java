@@ -89,6 +89,12 @@ public final class Scan {
     return this;
   }
 
+  /** Asks no fallbacks, even in a sloppy keyspace. The scan then fails if too few home replicas answer. */
+  public Scan strict() {
+    request.setSloppy(false);
+    return this;
+  }
+
   /** The rows for a call that returns only their number. It asks no fallbacks, because a number can't say that rows may be missing. */
   Results<Row> strictRows(Operation op) {
     Reader<Row> reader = new Reader<>(op, this, ScanPage::rows);

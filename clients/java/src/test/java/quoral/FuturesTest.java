@@ -163,6 +163,7 @@ class FuturesTest {
     assertEquals(1, keyspace.count(new Scan("cart")).join());
     ScanRequest counted = scans.take();
     assertTrue(counted.hasSloppy() && !counted.getSloppy());
+    assertFalse(keyspace.scanPages(new Scan("cart").strict()).iterator().next().isSloppy());
   }
 
   @Test
