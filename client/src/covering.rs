@@ -1,6 +1,6 @@
 //! Gives a delete that has no context the context of the key's present values.
 //!
-//! In a `siblings` keyspace a delete replaces only what its context covers, and a cluster below level 15 deletes nothing without one.
+//! In a `siblings` keyspace a delete replaces only what its context covers, and a node reads the key for no delete with a timed request id.
 //! The client therefore reads the key first. That also makes all attempts delete the same. A value that is written between the
 //! read and the delete stays. A delete in an `lww` or `cas` keyspace needs no read.
 

@@ -31,9 +31,9 @@ pub struct Item {
 macro_rules! item_from {
     ($($request:ident => $read_before:expr),*) => {$(
         impl From<$request> for Item {
-            fn from(request: $request) -> Item {
-                let read_before: fn(&$request) -> Option<(Get, FirstContext)> = $read_before;
-                let (get, first_context) = read_before(&request).unzip();
+            fn from(mut request: $request) -> Item {
+                let read_before: fn(&mut $request) -> Option<(Get, FirstContext)> = $read_before;
+                let (get, first_context) = read_before(&mut request).unzip();
                 Item {
                     read_before: get.map(Box::new),
                     first_context,
@@ -49,6 +49,7 @@ macro_rules! item_from {
 }
 
 item_from!(Put => |_| None, Get => |_| None, Delete => |delete| {
+    delete.keep_empty_context();
     Some((delete.read_before()?, delete.first_context.clone()))
 });
 

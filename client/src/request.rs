@@ -38,6 +38,9 @@ type Convert<Message, T> = fn(Message, u32) -> T;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RequestId(pub [u8; 16]);
 
+/// The first two bytes of a timed request id.
+const TIMED_ID: u16 = 0x51C5;
+
 impl RequestId {
     /// Makes a new random request id.
     pub fn random() -> RequestId {
@@ -49,7 +52,8 @@ impl RequestId {
     fn timed() -> RequestId {
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, millis) & ((1 << 48) - 1);
         RequestId(
-            (0x51C5 << 112 | u128::from(now_ms) << 64 | u128::from(rand::random::<u64>())).to_be_bytes(),
+            (u128::from(TIMED_ID) << 112 | u128::from(now_ms) << 64 | u128::from(rand::random::<u64>()))
+                .to_be_bytes(),
         )
     }
 
@@ -119,7 +123,7 @@ impl Keyspace {
     ///
     /// In an `lww` or `cas` keyspace it deletes the key's value. In a `siblings` keyspace it deletes what its
     /// [`context`](Delete::context) covers. Without a context the client reads the key first, and deletes the values that it
-    /// finds. With [`Context::default`], the node does that. The context of a get that has found no version covers nothing.
+    /// finds. An empty context covers nothing.
     pub fn delete(&self, key: impl Into<Key>) -> Delete {
         let key = key.into();
         let message = proto::DeleteRequest {
@@ -323,6 +327,18 @@ pub struct Delete {
 write_options!(Delete, for_delete);
 
 impl Delete {
+    /// Makes sure that a context which the caller has given as empty covers nothing. A node takes it so only beside a timed request id.
+    pub(crate) fn keep_empty_context(&mut self) {
+        if !self.has_context || !self.message.context.is_empty() {
+            return;
+        }
+        if self.message.request_id.is_empty() {
+            self.message.request_id = RequestId::timed().to_bytes();
+        } else if !self.message.request_id.starts_with(&TIMED_ID.to_be_bytes()) {
+            self.message.context = Bytes::from_static(b"none");
+        }
+    }
+
     /// The read that finds the context, if the delete has none and its keyspace may need one (see [`crate::covering`]).
     pub(crate) fn read_before(&self) -> Option<Get> {
         if self.has_context || self.keyspace.name() == DEFAULT_KEYSPACE {
@@ -510,7 +526,8 @@ impl IntoFuture for Delete {
     type Output = Result<Written, Error>;
     type IntoFuture = Answer<Written>;
 
-    fn into_future(self) -> Answer<Written> {
+    fn into_future(mut self) -> Answer<Written> {
+        self.keep_empty_context();
         let Some(get) = self.read_before() else { return self.send(Written::from_delete) };
         Box::pin(async move {
             let deadline = self.keyspace.client.deadline(self.timeout);

@@ -40,6 +40,7 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Level};
+use crate::version::codec::NO_VERSIONS;
 
 /// The arguments that name the key to write, read or delete.
 #[derive(Debug, Clone, Args)]
@@ -61,7 +62,7 @@ pub struct KeyArgs {
 pub struct WriteArgs {
     /// Context of the versions that the write replaces, in base64.
     ///
-    /// `quoral get KEY -o json` prints it.
+    /// `quoral get KEY -o json` prints it. `none` replaces nothing.
     #[arg(long, value_name = "BASE64", conflicts_with_all = ["blind", "condition"])]
     pub context: Option<String>,
     /// In a siblings keyspace: read nothing first, so a put replaces nothing.
@@ -218,7 +219,11 @@ impl WriteArgs {
     /// The context of the write: the one that the user gave, or that of the stored versions, or none.
     async fn seen(&self, client: &Client, keyspace_name: &str, key: &Key) -> Result<Seen, CliError> {
         if let Some(text) = &self.context {
-            return Ok(Seen { context: output::parse_base64("context", text)?.into(), is_sloppy: false });
+            let context = match text.as_str() {
+                "" | "none" => Bytes::from_static(NO_VERSIONS),
+                text => output::parse_base64("context", text)?.into(),
+            };
+            return Ok(Seen { context, is_sloppy: false });
         }
         if self.blind {
             return Ok(Seen::default());
@@ -307,7 +312,11 @@ impl PutArgs {
             }
             return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
         }
-        let Seen { context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
+        let Seen { mut context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
+        // For a put the empty form means the same, and older nodes know only that.
+        if context == NO_VERSIONS {
+            context.clear();
+        }
         let request = proto::PutRequest {
             first_attempt: false,
             keyspace: global.keyspace().to_owned(),
@@ -339,6 +348,18 @@ impl PutArgs {
     }
 }
 
+async fn send_delete(
+    client: &Client,
+    op: Op,
+    request: &proto::DeleteRequest,
+) -> Result<proto::DeleteResponse, CliError> {
+    let send = |mut kv: Kv| {
+        let request = request.clone();
+        async move { kv.delete(request).await }
+    };
+    client.call_kv(op, send).await
+}
+
 impl DelArgs {
     /// Deletes the key, and with `-o json` prints the answer.
     pub async fn run(self, global: &Global) -> CliResult {
@@ -366,11 +387,18 @@ impl DelArgs {
             first_sent: None,
             age_ms: None,
         };
-        let send = |mut kv: Kv| {
-            let request = request.clone();
-            async move { kv.delete(request).await }
+        let answer = match send_delete(&client, self.write.op(), &request).await {
+            // An older node knows only the empty form, which covers nothing as long as the cluster has such a node.
+            Err(error)
+                if request.context == NO_VERSIONS
+                    && error.exit == Exit::Usage
+                    && error.message.contains("context: ") =>
+            {
+                let request = proto::DeleteRequest { context: Bytes::new(), ..request };
+                send_delete(&client, self.write.op(), &request).await?
+            }
+            answer => answer?,
         };
-        let answer = client.call_kv(self.write.op(), send).await?;
         let sloppy = answer.sloppy || is_sloppy;
         if sloppy {
             note_sloppy(&show_key(&key), "a value may survive this delete");

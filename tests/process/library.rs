@@ -265,7 +265,7 @@ async fn a_delete_without_a_context_deletes_the_siblings_that_are_there() {
     let client = connect(&cluster.all_clients()).await;
     client.ensure_keyspace(NewKeyspace::siblings("carts").n(1)).await.expect("a keyspace");
     let carts = client.keyspace("carts");
-    let keys = ["call", "session", "pipeline", "batch", "empty context", "seen nothing"];
+    let keys = ["call", "session", "pipeline", "batch", "empty context", "no id", "own id", "seen nothing"];
     let nothing = carts.get("seen nothing").await.expect("a get").context;
     for (key, value) in keys.into_iter().flat_map(|key| [(key, "bread"), (key, "milk")]) {
         carts.put(key, value).await.expect("a put");
@@ -274,13 +274,17 @@ async fn a_delete_without_a_context_deletes_the_siblings_that_are_there() {
     client.session().keyspace("carts").delete("session").await.expect("a delete");
     client.pipeline().delete(carts.delete("pipeline")).await.expect("a delete");
     carts.delete("empty context").context(quoral_client::Context::default()).await.expect("a delete");
+    let empty = |key: &'static str| carts.delete(key).context(quoral_client::Context::default());
+    empty("no id").unnamed().await.expect("a delete");
+    let own_id = empty("own id").request_id(quoral_client::RequestId([7; 16]));
+    client.pipeline().delete(own_id).await.expect("a delete");
     carts.delete("seen nothing").context(nothing).await.expect("a delete");
     let nowhere = client.keyspace("nowhere").delete("batch");
     let outcomes = carts.batch().item(nowhere).delete("batch").get("batch").await.expect("a batch");
     let codes: Vec<_> =
         outcomes.iter().map(|outcome| outcome.as_ref().err().map(|error| error.code)).collect();
     assert_eq!(codes, [Some(Code::NotFound), None, None]);
-    for (key, left) in keys.into_iter().zip([0, 0, 0, 0, 0, 2]) {
+    for (key, left) in keys.into_iter().zip([0, 0, 0, 0, 2, 2, 2, 2]) {
         assert_eq!(carts.get(key).await.expect("a get").siblings.len(), left, "{key}");
     }
 

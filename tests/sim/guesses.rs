@@ -174,6 +174,54 @@ fn a_delete_without_a_context_deletes_all_siblings_and_one_that_has_seen_nothing
     }
 }
 
+#[test]
+fn a_put_with_the_context_of_a_repeated_delete_spares_what_came_in_between() {
+    apart!();
+    let mut shop = Shop::new();
+    let node = shop.homes[0];
+    let delete =
+        proto::DeleteRequest { request_id: vec![7; 16].into(), ..shop.delete_request("milk", Bytes::new()) };
+    let mut context = Bytes::new();
+    for _ in 0..2 {
+        shop.put(node, "milk");
+        let delete = delete.clone();
+        let answer = shop.run(async move { KvClient::new(channel(node)).delete(delete).await });
+        context = answer.expect("a delete").into_inner().context;
+    }
+    let keyspace = shop.keyspace.clone();
+    let put =
+        proto::PutRequest { keyspace, key: CART.into(), sort: "milk".into(), context, ..Default::default() };
+    shop.run(async move { KvClient::new(channel(node)).put(put).await }).expect("a put");
+    assert_eq!(shop.get(node, "milk").siblings.len(), 2);
+}
+
+#[test]
+fn a_lone_replica_takes_a_delete_with_a_w_of_one_and_a_needless_change_and_names_a_mistake() {
+    apart!();
+    let mut shop = Shop::new();
+    let node = shop.homes[0];
+    shop.put(node, "milk");
+    shop.stop(&Vec::from_iter((0..5).filter(|other| *other != node)));
+    let plain = shop.delete_request("milk", Bytes::new());
+    let acks = Some(proto::delete_request::Acks::W(1));
+    let delete = proto::DeleteRequest { acks, sloppy: Some(false), ..plain.clone() };
+    let answer = shop.run(async move { KvClient::new(channel(node)).delete(delete).await });
+    assert!(answer.expect("a delete").get_ref().sloppy);
+
+    let update = proto::UpdateKeyspaceRequest {
+        name: shop.keyspace.clone(),
+        sloppy: Some(true),
+        ..Default::default()
+    };
+    shop.run(async move { ClusterClient::new(channel(node)).update_keyspace(update).await })
+        .expect("no change");
+
+    let add =
+        proto::AddRequest { keyspace: plain.keyspace, key: CART.into(), amount: 1, ..Default::default() };
+    let answer = shop.run(async move { KvClient::new(channel(node)).add(add).await });
+    assert_eq!(answer.expect_err("it needs a cas keyspace").code(), Code::InvalidArgument);
+}
+
 /// The codes with which a node answers several kinds of calls about a keyspace.
 async fn codes(node: usize, name: &'static str) -> [Code; 8] {
     fn code<T>(answer: Result<T, Status>) -> Code {

@@ -69,7 +69,7 @@ export function checkOvertaken(attempt: Attempt, wasFirst: boolean, answer: unkn
   throw serviceError(status.DEADLINE_EXCEEDED, `${attempt.endpoint.address} has answered too late`);
 }
 
-/** In a `siblings` keyspace such a delete would delete nothing. */
+/** In a `siblings` keyspace the client reads the key first, because a node does not for a delete with a timed request id. */
 export function lacksContext({ field, row }: Operation<unknown>): boolean {
   return field === 'delete' && row.context === undefined;
 }

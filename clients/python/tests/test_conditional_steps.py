@@ -82,6 +82,12 @@ class Steps(unittest.TestCase):
         self.play(AllRows(self.core, "cart", "s", b"", None, None).run(), kv_pb2.ScanResponse())
         self.assertTrue(self.sent[0].HasField("sloppy") and not self.sent[0].sloppy)
 
+    def test_an_empty_context_is_sent_in_a_form_that_covers_nothing(self) -> None:
+        for request_id in ("auto", None):
+            request = wire.delete_request(Delete("cart", context=b"", request_id=request_id))
+            self.assertEqual((request.context, request.request_id[:2]), (b"", wire.TIMED_ID))
+        self.assertEqual(wire.delete_request(Delete("cart", context=b"", request_id=bytes(16))).context, b"none")
+
     def test_a_keyspace_that_one_node_does_not_list_may_exist(self) -> None:
         error = self.play(self.core.has_feed("new", 5.0), listing("lww"), found("v"))
         self.assertIsInstance(error, quoral.Unavailable)

@@ -191,7 +191,7 @@ pub struct DeleteResponse {
     pub w: u32,
     #[prost(uint32, tag = "3")]
     pub acks: u32,
-    /// Also true if fallbacks have answered the node's read of the key. A value may then survive the delete.
+    /// Also true if the node has read the key from fallbacks, or from fewer than r replicas. A value may then survive the delete.
     #[prost(bool, tag = "4")]
     pub sloppy: bool,
     #[prost(uint64, tag = "5")]
@@ -905,7 +905,7 @@ pub mod kv_client {
             self.inner.unary(req, path, codec).await
         }
         /// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
-        /// context, the node reads the key first, and deletes the values that it finds.
+        /// context, the node reads the key first, and deletes the values that it finds, unless the request id is a timed one.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
@@ -1200,7 +1200,7 @@ pub mod kv_server {
             request: tonic::Request<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
         /// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
-        /// context, the node reads the key first, and deletes the values that it finds.
+        /// context, the node reads the key first, and deletes the values that it finds, unless the request id is a timed one.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteRequest>,

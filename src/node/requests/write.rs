@@ -6,9 +6,14 @@
 //!
 //! In a `siblings` keyspace a write replaces only what its context covers. So for a delete without a context, the node that the client
 //! has asked reads the key first. Otherwise the delete would be acknowledged, and would delete nothing.
+//!
+//! The answer to such a delete has a context that covers nothing. Each attempt reads anew, so a repeat may find values that the delete has
+//! spared. The context does not cover the tombstone either: a put would replace it, and only the tombstone knows what was deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::Coordinator;
 use super::cas::needs_cas;
@@ -24,9 +29,13 @@ use crate::replica::requests::WriteOutcome;
 use crate::ring::route::Route;
 use crate::types::error::Failure;
 use crate::types::ids::RequestId;
-use crate::types::policy::Conflicts;
+use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
+use crate::version::cas::receipts::time_of;
 use crate::version::codec::NO_VERSIONS;
+
+/// A random request id can look like a timed one, but hardly ever with a time this close to the present. It is a year.
+const TIMED_ID_WITHIN_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 impl Coordinator {
     /// Runs a put or delete. `is_from_client` is false if another node has forwarded it.
@@ -48,12 +57,15 @@ impl Coordinator {
         let mut now = self.clock.mono();
         let deadline = now + request.timeout;
         let mut route = self.route(permit, &request.keyspace, request.key.partition_key())?;
-        let lacks_context = is_from_client && request.context.is_empty();
+        let reads_first = is_from_client && self.must_read_first(&request, &route);
         let mut is_read_sloppy = false;
-        if lacks_context && request.operation == Operation::Delete && has_reading_deletes(&route) {
-            let found = Box::pin(self.run_get(read_before(&request), permit)).await?;
+        if reads_first {
+            // The read must not need more replicas than the delete does.
+            let usual_r = route.r(None)?;
+            let r = usual_r.min(route.w(request.w)?);
+            let found = Box::pin(self.run_get(read_before(&request, r), permit)).await?;
             request.context = found.context;
-            is_read_sloppy = found.sloppy;
+            is_read_sloppy = found.sloppy || r < usual_r;
             now = self.clock.mono();
         }
         // The coordinator may run an older release, which knows only the empty form.
@@ -98,7 +110,11 @@ impl Coordinator {
                 Effect::Fail(failure) => return Err(*failure),
             };
             let failure = match result {
-                Ok(done) => return Ok(WriteDone { sloppy: done.sloppy || is_read_sloppy, ..done }),
+                Ok(done) if reads_first => {
+                    let context = Bytes::from_static(NO_VERSIONS);
+                    return Ok(WriteDone { context, sloppy: done.sloppy || is_read_sloppy, ..done });
+                }
+                Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
             now = self.clock.mono();
@@ -108,6 +124,19 @@ impl Coordinator {
                 is_any_home_up: self.first_home(&route).is_some(),
             };
         }
+    }
+
+    /// Whether a write is a delete whose client has given no context. gRPC can't tell that from an empty one. But the libraries of all
+    /// releases send timed request ids, and read the key themselves if their caller gives no context. So theirs is meant to be empty.
+    fn must_read_first(&self, request: &WriteRequest, route: &Route) -> bool {
+        let is_of_library = || {
+            let made_at = request.idempotency.request_id.and_then(time_of);
+            made_at.is_some_and(|at| at.0.abs_diff(self.clock.wall().0) < TIMED_ID_WITHIN_MS)
+        };
+        request.operation == Operation::Delete
+            && request.context.is_empty()
+            && has_reading_deletes(route)
+            && !is_of_library()
     }
 
     /// Runs a write of which this node is the coordinator.
@@ -199,11 +228,11 @@ impl Coordinator {
 }
 
 /// The get that finds the values which a delete without a context means.
-fn read_before(delete: &WriteRequest) -> GetRequest {
+fn read_before(delete: &WriteRequest, r: u8) -> GetRequest {
     GetRequest {
         keyspace: delete.keyspace.clone(),
         key: delete.key.clone(),
-        r: None,
+        r: Some(Level::Count(r.into())),
         sloppy: delete.sloppy,
         session: delete.session.clone(),
         timeout: delete.timeout,

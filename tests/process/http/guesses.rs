@@ -72,3 +72,33 @@ async fn answers_without_the_home_replica_have_the_flag_and_a_lone_node_denies_n
         assert_eq!(code, 5, "{line}: {told}");
     }
 }
+
+#[test]
+fn neither_an_empty_context_nor_that_of_a_repeated_write_covers_unseen_values() {
+    let cluster = started(1, "");
+    let node = &cluster.nodes[0];
+    sloppy::json(node.client, &["keyspace", "create", "carts", "--conflicts", "siblings", "--n", "1"]);
+    let put = |key: &str, context: &str, value: &str| {
+        ask(node, &format!("PUT /v1/carts/{key}"), &[&format!("quoral-context: {context}")], value).is(204);
+    };
+    put("ada", "none", "milk");
+    ask(node, "DELETE /v1/carts/ada", &["quoral-context: "], "").is(204);
+    ask(node, "POST /v1/carts", &[], r#"{"op": "delete", "key": "ada", "context": ""}"#).is(200);
+    for context in ["", "none"] {
+        let (output, _) = cli(&[node.client], &["--keyspace", "carts", "del", "ada", "--context", context]);
+        assert!(output.status.success(), "{}", said(&output));
+    }
+    assert_eq!(get(node, "/v1/carts/ada").is(200).body, "milk");
+
+    for method in ["DELETE", "PUT"] {
+        let line = format!("{method} /v1/carts/{method}");
+        let write = || ask(node, &line, &[&format!("idempotency-key: {method}")], "").is(204);
+        write();
+        put(method, "none", "of Bob");
+        put(method, &write().headers["quoral-context"], "of Ada");
+        assert!(
+            get(node, &format!("/v1/carts/{method}")).is(300).json().to_string().contains("of Bob"),
+            "{method}"
+        );
+    }
+}

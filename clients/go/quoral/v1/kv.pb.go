@@ -608,7 +608,7 @@ type DeleteResponse struct {
 	Context []byte                 `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`
 	W       uint32                 `protobuf:"varint,2,opt,name=w,proto3" json:"w,omitempty"`
 	Acks    uint32                 `protobuf:"varint,3,opt,name=acks,proto3" json:"acks,omitempty"`
-	// Also true if fallbacks have answered the node's read of the key. A value may then survive the delete.
+	// Also true if the node has read the key from fallbacks, or from fewer than r replicas. A value may then survive the delete.
 	Sloppy        bool          `protobuf:"varint,4,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
 	Stamp         uint64        `protobuf:"varint,5,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	Session       []byte        `protobuf:"bytes,6,opt,name=session,proto3" json:"session,omitempty"`

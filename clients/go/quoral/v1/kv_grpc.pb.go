@@ -47,7 +47,7 @@ type KvClient interface {
 	// Reads a key. Returns all its concurrent values, and a context that covers them.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*GetResponse, error)
 	// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
-	// context, the node reads the key first, and deletes the values that it finds.
+	// context, the node reads the key first, and deletes the values that it finds, unless the request id is a timed one.
 	Delete(ctx context.Context, in *DeleteRequest, opts ...grpc.CallOption) (*DeleteResponse, error)
 	// Reads a range of sort keys of one partition key, or the whole keyspace, page by page.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanResponse], error)
@@ -256,7 +256,7 @@ type KvServer interface {
 	// Reads a key. Returns all its concurrent values, and a context that covers them.
 	Get(context.Context, *GetRequest) (*GetResponse, error)
 	// Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
-	// context, the node reads the key first, and deletes the values that it finds.
+	// context, the node reads the key first, and deletes the values that it finds, unless the request id is a timed one.
 	Delete(context.Context, *DeleteRequest) (*DeleteResponse, error)
 	// Reads a range of sort keys of one partition key, or the whole keyspace, page by page.
 	Scan(*ScanRequest, grpc.ServerStreamingServer[ScanResponse]) error

@@ -536,7 +536,7 @@ class Core:
         return (yield from self._write(wire.DELETE, request, item, deadline, token))
 
     def _lacks_context(self, item: Delete, keyspace: str, deadline: float) -> Operation[bool]:
-        """Whether the key must be read first: in a siblings keyspace, a delete without a context deletes nothing.
+        """Whether the key must be read first: a node does not do that for a delete with a timed request id.
         The read does no harm in other keyspaces, so the answer is True if the policy is unknown."""
         if item.context is not None or isinstance(item, DeleteIf):
             return False
@@ -638,11 +638,14 @@ class Core:
         for index, item in enumerate(items):
             got = outcomes.get(index)
             if isinstance(item, Delete) and isinstance(got, Got):
-                item = replace(item, context=got.context)
+                # An older node finds an empty context for an absent key, and must get it back in that form.
+                item = replace(item, context=got.context or None)
             if not isinstance(got, QuoralError):
                 ready[index] = item
         if ready:
-            outcomes.update(zip(ready, (yield from self.batch(list(ready.values()), keyspace, deadline))))
+            sent = list(ready.values())
+            request = wire.batch_request(sent, keyspace)
+            outcomes.update(zip(ready, (yield from self._send_batch(request, sent, keyspace, deadline))))
         return [outcomes[index] for index in range(len(items))]
 
     def _send_batch(

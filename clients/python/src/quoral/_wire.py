@@ -183,7 +183,14 @@ def put_request(item: Put) -> kv_pb2.PutRequest:
 
 
 def delete_request(item: Delete) -> kv_pb2.DeleteRequest:
-    return kv_pb2.DeleteRequest(**_write_fields(item))
+    request = kv_pb2.DeleteRequest(**_write_fields(item))
+    # An empty context must cover nothing. A node takes it so only beside a timed request id.
+    if item.context is not None and not request.context and not isinstance(item, DeleteIf):
+        if not request.request_id:
+            request.request_id = id_bytes("auto")
+        elif not request.request_id.startswith(TIMED_ID):
+            request.context = b"none"
+    return request
 
 
 def get_request(item: Get) -> kv_pb2.GetRequest:

@@ -115,7 +115,7 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
         }
     };
     request.idempotency.request_id = request_id;
-    request.context = headers::parse_context(context.as_deref().unwrap_or_default())?;
+    request.context = context.as_deref().map(headers::parse_context).transpose()?.unwrap_or_default();
     let request = request.validate(call.node.value_limit())?;
     if request.operation == Operation::Delete
         && context.is_none()

@@ -47,8 +47,9 @@ pub fn context_text(context: &[u8]) -> String {
     if context.is_empty() || context == NO_VERSIONS { NONE.into() } else { BASE64.encode(context) }
 }
 
+/// Parses a context that was given. An empty one covers nothing.
 pub fn parse_context(text: &str) -> Result<Bytes, Invalid> {
-    if text == NONE {
+    if text == NONE || text.is_empty() {
         Ok(Bytes::from_static(NO_VERSIONS))
     } else {
         parse_base64("context", text).map(Bytes::from)

@@ -111,7 +111,7 @@ class KvServicer(object):
 
     def Delete(self, request, context):
         """Deletes a key by writing a tombstone. In a siblings keyspace it deletes the values that `context` covers. Without a
-        context, the node reads the key first, and deletes the values that it finds.
+        context, the node reads the key first, and deletes the values that it finds, unless the request id is a timed one.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -13,7 +13,7 @@ import quoral.v1.PutRequest;
 
 /**
  * A request with its request id, ready to be sent alone or in a batch. Both ways use the messages of a batch.
- * {@code lacksContext} marks a delete that would delete nothing in a {@code siblings} keyspace.
+ * {@code lacksContext} marks a delete whose key the client must read first in a {@code siblings} keyspace.
  */
 record Item<R>(ByteString key, ByteString sort, BatchItem message, boolean lacksContext, Function<BatchStatus, R> decoder) {
   private static final SecureRandom RANDOM = new SecureRandom();
