@@ -200,13 +200,17 @@ fn a_lone_replica_takes_a_delete_with_a_w_of_one_and_a_needless_change_and_names
     apart!();
     let mut shop = Shop::new();
     let node = shop.homes[0];
+    let plain = shop.delete_request("milk", Bytes::new());
+    let is_delete_sloppy = |shop: &mut Shop| {
+        let acks = Some(proto::delete_request::Acks::W(1));
+        let delete = proto::DeleteRequest { acks, sloppy: Some(false), ..plain.clone() };
+        let answer = shop.run(async move { KvClient::new(channel(node)).delete(delete).await });
+        answer.expect("a delete").get_ref().sloppy
+    };
+    assert!(!is_delete_sloppy(&mut shop), "it reads from the keyspace's r while that is possible");
     shop.put(node, "milk");
     shop.stop(&Vec::from_iter((0..5).filter(|other| *other != node)));
-    let plain = shop.delete_request("milk", Bytes::new());
-    let acks = Some(proto::delete_request::Acks::W(1));
-    let delete = proto::DeleteRequest { acks, sloppy: Some(false), ..plain.clone() };
-    let answer = shop.run(async move { KvClient::new(channel(node)).delete(delete).await });
-    assert!(answer.expect("a delete").get_ref().sloppy);
+    assert!(is_delete_sloppy(&mut shop));
 
     let update = proto::UpdateKeyspaceRequest {
         name: shop.keyspace.clone(),

@@ -21,13 +21,13 @@ use super::checked::CheckedWrite;
 use super::context::has_reading_deletes;
 use super::put_news::PutEnd;
 use crate::api::guard::{Permit, Permitted};
-use crate::api::{GetRequest, Operation, WriteDone, WriteRequest};
+use crate::api::{GetDone, GetRequest, Operation, WriteDone, WriteRequest};
 use crate::machine::Machine;
 use crate::quorum::recall;
 use crate::quorum::write::{Arrival, Effect, Event, Write};
 use crate::replica::requests::WriteOutcome;
 use crate::ring::route::Route;
-use crate::types::error::Failure;
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::RequestId;
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
@@ -60,12 +60,9 @@ impl Coordinator {
         let reads_first = is_from_client && self.must_read_first(&request, &route);
         let mut is_read_sloppy = false;
         if reads_first {
-            // The read must not need more replicas than the delete does.
-            let usual_r = route.r(None)?;
-            let r = usual_r.min(route.w(request.w)?);
-            let found = Box::pin(self.run_get(read_before(&request, r), permit)).await?;
+            let found = Box::pin(self.read_before(&request, &route, permit)).await?;
             request.context = found.context;
-            is_read_sloppy = found.sloppy || r < usual_r;
+            is_read_sloppy = found.sloppy;
             now = self.clock.mono();
         }
         // The coordinator may run an older release, which knows only the empty form.
@@ -126,8 +123,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether a write is a delete whose client has given no context. gRPC can't tell that from an empty one. But the libraries of all
-    /// releases send timed request ids, and read the key themselves if their caller gives no context. So theirs is meant to be empty.
+    /// Whether a write is a delete whose client has given no context. gRPC can't tell that from an empty one. But the libraries since
+    /// release 0.2.0 send timed request ids, and read the key themselves if their caller gives no context. So theirs is meant to be empty.
     fn must_read_first(&self, request: &WriteRequest, route: &Route) -> bool {
         let is_of_library = || {
             let made_at = request.idempotency.request_id.and_then(time_of);
@@ -137,6 +134,31 @@ impl Coordinator {
             && request.context.is_empty()
             && has_reading_deletes(route)
             && !is_of_library()
+    }
+
+    /// Finds the values that a delete without a context means. The read must not fail for lack of replicas that the delete does not need.
+    async fn read_before(
+        self: &Arc<Self>,
+        delete: &WriteRequest,
+        route: &Route,
+        permit: Permit,
+    ) -> Result<GetDone, Failure> {
+        let get = |r| GetRequest {
+            keyspace: delete.keyspace.clone(),
+            key: delete.key.clone(),
+            r,
+            sloppy: delete.sloppy,
+            session: delete.session.clone(),
+            timeout: delete.timeout,
+        };
+        let w = route.w(delete.w)?;
+        match self.run_get(get(None), permit).await {
+            Err(failure) if failure.cause == Cause::Unavailable && w < route.r(None)? => {
+                let found = self.run_get(get(Some(Level::Count(w.into()))), permit).await?;
+                Ok(GetDone { sloppy: true, ..found })
+            }
+            found => found,
+        }
     }
 
     /// Runs a write of which this node is the coordinator.
@@ -224,18 +246,6 @@ impl Coordinator {
             idempotency.request_id = Some(self.turns.new_id());
             idempotency.id_span = Some(self.left(deadline));
         }
-    }
-}
-
-/// The get that finds the values which a delete without a context means.
-fn read_before(delete: &WriteRequest, r: u8) -> GetRequest {
-    GetRequest {
-        keyspace: delete.keyspace.clone(),
-        key: delete.key.clone(),
-        r: Some(Level::Count(r.into())),
-        sloppy: delete.sloppy,
-        session: delete.session.clone(),
-        timeout: delete.timeout,
     }
 }
 
