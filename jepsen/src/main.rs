@@ -161,8 +161,8 @@ impl Short {
 
 /// The runs of `--short`. They contain each kind of model, both engines, and each kind of fault that takes little time. At
 /// least one nemesis of each run works on any machine.
-const SHORT: [Short; 10] = [
-    Short { engine: Engine::Sled, ..Short::secure("register", &["kill", "pause", "partition", "key"], 30) },
+const SHORT: [Short; 11] = [
+    Short::secure("register", &["kill", "pause", "partition", "key"], 30),
     Short::plain("set", &["kill", "power", "full-disk-restart"], 25),
     Short::secure("append", &["partition", "open-files", "log-pipe"], 25),
     Short::secure("lww-skewed", &["clock", "clock-day", "kill"], 25),
@@ -172,6 +172,7 @@ const SHORT: [Short; 10] = [
     Short::plain("repeats", &["clock", "partition", "kill"], 12),
     Short::secure("dynamodb", &["kill", "partition"], 10),
     Short::secure("transactions", &["kill", "pause"], 8),
+    Short { engine: Engine::Sled, ..Short::plain("register", &["kill", "partition"], 10) },
 ];
 
 fn main() -> ExitCode {
