@@ -171,7 +171,9 @@ class Scene:
         assert self._proxies
         times = len(self._proxies.arrivals.pop(key, []))
         assert times, f"the proxies have seen no request with the key {key}"
-        assert times <= at_most or stretch() > 1, f"it was sent {times} times, not at most {at_most}"
+        if times > at_most:
+            assert stretch() > 1, f"it was sent {times} times, not at most {at_most}"
+            print("SKIPPED: a count of hedges that was too high, because the machine is overloaded", flush=True)
 
     def first_asked(self, node: int, gets: int, pause: float = 0) -> Json:
         """Gets keys one by one, and counts those for which the client has turned to this node before any other."""

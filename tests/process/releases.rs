@@ -93,7 +93,7 @@ fn build(release: &str) -> Result<PathBuf, Box<dyn Error>> {
         .current_dir(&source)
         .env("CARGO_TARGET_DIR", &target)
         .env("CARGO_INCREMENTAL", "0")
-        // The source lies below this repository, and cargo would join the flags of both.
+        // The source may lie below this repository, and cargo would join the flags of both.
         .env("RUSTFLAGS", "--cfg tokio_unstable"))?;
     // Later runs trust the binary, so a copy that was interrupted must not have its name.
     let unfinished = binary.with_extension("unfinished");

@@ -205,7 +205,7 @@ impl RestoreArgs {
         // The node files all waiting changes before it answers.
         let patient = Global { timeout: global.timeout.or(Some(TIMEOUT_MAX)), ..global.clone() };
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
-        // A repeat joins the restore that the first request has begun.
+        // A repeat joins the restore that the first request has begun. If that has ended already, the repeat finds its keyspaces in use.
         let begun = patient.client()?.call_with(Op::NamedWrite, request, send).await.map_err(not_found)?;
         let begun = begun.restore.unwrap_or_default();
         let client = global.client()?;
