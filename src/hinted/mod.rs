@@ -12,7 +12,7 @@
 //!
 //! A *fallback* is a node that takes a write in place of a home replica, if the client allowed that (`sloppy`). Reads can find its hint
 //! by the key. The code calls such a hint an *only copy*, because no home replica may have the write, and then anti-entropy can't help.
-//! So an only copy is delivered at any age, and all purges wait for it (`src/tombstone/fallbacks.rs`). While the owners of its key change,
+//! So an only copy is delivered at any age, and all purges wait for it (`src/hinted/reports.rs`). While the owners of its key change,
 //! it stays until a target has it that owns the key before and after the change, or until the change has ended.
 //!
 //! Caveats:
@@ -33,3 +33,4 @@ mod numbers;
 pub mod progress;
 pub mod queue;
 pub mod ranges;
+pub mod reports;

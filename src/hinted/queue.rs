@@ -37,7 +37,7 @@ use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
 use crate::types::time::{Mono, WallMs, millis};
 
-/// The date of a hint that never gets too old, because all purges wait for it (`src/tombstone/fallbacks.rs`).
+/// The date of a hint that never gets too old, because all purges wait for it (`src/hinted/reports.rs`).
 pub const AGELESS: WallMs = WallMs(u64::MAX);
 
 /// The limits on the hints that a node stores.

@@ -11,7 +11,7 @@
 //!
 //! # Rules
 //!
-//! Each has a script in `scripts`. `reap_model.rs` and `fallbacks_model.rs` try all orders of events.
+//! Each has a script in `scripts`. `reap_model.rs` and `tests/rooms/model/fallbacks.rs` try all orders of events.
 //!
 //! 1. **A replica begins *probations*, each with a cutoff: its own time minus the grace.** So one wrong clock purges nothing early.
 //! 2. **A record that is stored after a probation began, and died by its cutoff, is *late* for it.** Such records are rare. If a tree
@@ -26,7 +26,7 @@
 //! 6. **Old messages and hints are refused.** A record that was read or made longer ago than `repair.message_age_ms` is not stored. A
 //!    hint that is older than `hints.window_ms` is stored only by a replica that has owned the key, and has purged nothing, since the
 //!    hint was written (`src/replica/last_purge.rs`). The grace is longer than both times together with the allowed clock skew.
-//! 7. **Outside `cas` keyspaces, a probation also waits for the hints of all fallbacks** ([`fallbacks`]). Such a hint may be the only copy
+//! 7. **Outside `cas` keyspaces, a probation also waits for the hints of all fallbacks** (`src/hinted/reports.rs`). Such a hint may be the only copy
 //!    of a write, so it has no age, and rule 6 does not refuse it. Each member must report that the ones are gone which it had when the
 //!    wait of rule 3 ended. So a member that is away holds up these purges, even in the partitions that it does not own.
 //!
@@ -50,7 +50,6 @@
 pub mod all_probations;
 pub mod dead_index;
 pub mod due;
-pub mod fallbacks;
 pub mod probation;
 pub mod reap;
 pub mod walk;

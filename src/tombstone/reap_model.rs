@@ -6,7 +6,7 @@
 //! That stands for read repair, anti-entropy and transfers. A request to purge may arrive at any later time, often or never.
 //! That covers all later passes, so none is begun.
 //!
-//! `fallbacks_model.rs` has rule 7. The models in `tests/rooms/model` have the rest: `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
+//! The models in `tests/rooms/model` have the rest: `fallbacks` rule 7, `sites` the marks, `cas` the fence and the votes, and `owners` the nodes that copy.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};

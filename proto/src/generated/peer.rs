@@ -1129,7 +1129,7 @@ pub struct KeptHints {
     #[prost(message, optional, tag = "2")]
     pub report: ::core::option::Option<FallbackReport>,
 }
-/// Which hints that the answering node has kept as a fallback are gone (src/tombstone/fallbacks.rs).
+/// Which hints that the answering node has kept as a fallback are gone (src/hinted/reports.rs).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FallbackReport {
     #[prost(uint64, tag = "1")]

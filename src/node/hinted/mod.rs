@@ -30,6 +30,7 @@ use crate::canary::{self, Canary};
 use crate::hinted::delivery::Pace;
 use crate::hinted::kept::KeptHints;
 use crate::hinted::queue::{self, AGELESS, Book, Hint, HintPage, Limits, NoHint};
+use crate::hinted::reports::{Members, Reporter};
 use crate::node::config::HintsConfig;
 use crate::replica::requests::RememberedRequest;
 use crate::replica::stored::LoadError;
@@ -39,7 +40,6 @@ use crate::rpc::messages::status::OwnHints;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::{Metrics, NotKept};
 use crate::telemetry::workers::Work;
-use crate::tombstone::fallbacks::{Members, Reporter};
 use crate::types::error::Cause;
 use crate::types::ids::NodeId;
 use crate::types::limits::{

@@ -73,7 +73,7 @@ impl Writer {
 
     /// Writes a batch, and forces a sync if it has a metadata key, even with `durability = "interval"`. Other nodes
     /// rely on such keys, for example on this node's vote on the next cluster map, so a crash must not lose them. They also rely on it that
-    /// the deleted hint of a fallback does not come back (`src/tombstone/fallbacks.rs`).
+    /// the deleted hint of a fallback does not come back (`src/hinted/reports.rs`).
     pub(super) fn write_own_state(&self, batch: &Batch) -> Result<(), Cause> {
         for write in &batch.writes {
             let is_relied_on = match write.key().first() {

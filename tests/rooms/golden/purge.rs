@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quoral::tombstone::fallbacks::{Members, Report, Reports};
+use quoral::hinted::reports::{Members, Report, Reports};
 use quoral::tombstone::probation::{Mirrored, Now, Probations};
 use quoral::tombstone::reap::{Effect, Event, Outcome, Plan, Reap, Verdict};
 use quoral::types::ids::{LinkId, MapVersion, PartitionId};

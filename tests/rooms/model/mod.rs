@@ -9,6 +9,7 @@
 //! prevents.
 
 mod cas;
+mod fallbacks;
 mod feed;
 mod filers;
 mod founding;

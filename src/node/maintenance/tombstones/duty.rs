@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::fallbacks::has_fallbacks;
-use super::parts::ReaperParts;
+use super::parts::{ReaperParts, has_fallbacks};
 use crate::canary::{self, Canary};
 use crate::ring::layout::ClusterMap;
 use crate::tombstone::all_probations::Outlasts;

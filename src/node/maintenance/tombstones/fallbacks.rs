@@ -1,33 +1,14 @@
-//! Asks all members again and again for the reports of `src/tombstone/fallbacks.rs`.
+//! Asks all members again and again for the reports of `src/hinted/reports.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::parts::ReaperParts;
-use crate::canary::{self, Canary};
+use super::parts::{Fallbacks, ReaperParts};
+use crate::hinted::reports::Reports;
 use crate::node::hinted::members_of;
 use crate::rpc::messages::status::AskHints;
-use crate::tombstone::fallbacks::Reports;
-use crate::types::ids::NodeId;
-use crate::types::policy::{Conflicts, Keyspace};
-use crate::types::time::Mono;
-
-/// What the last round of questions has found.
-#[derive(Debug, Default)]
-pub struct Fallbacks {
-    /// See [`Reports::all_gone`].
-    pub all_gone: Mono,
-    /// The members that have not answered, or keep only copies.
-    pub awaited: BTreeSet<NodeId>,
-}
-
-/// Whether the purge of a keyspace waits for the fallbacks. Any request may ask for a sloppy quorum, except in a `cas` keyspace.
-pub(super) fn has_fallbacks(keyspace: &Keyspace) -> bool {
-    let is_skipped = canary::is_on(Canary::FallbacksNotAwaited) || canary::is_on(Canary::OnlyCopiesAge);
-    keyspace.conflicts != Conflicts::Cas && !is_skipped
-}
 
 impl ReaperParts {
     /// Runs for as long as the node does.

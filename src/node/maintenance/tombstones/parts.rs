@@ -1,12 +1,12 @@
 //! What the purge uses of its node, and the task that keeps the probations going.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::fallbacks::{Fallbacks, has_fallbacks};
+use crate::canary::{self, Canary};
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Admission;
 use crate::node::cluster::site_marks::KnownMarks;
@@ -19,6 +19,7 @@ use crate::tombstone::probation::{Now, PurgeTimes};
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
 use crate::types::key::Key;
+use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::Mono;
 use crate::version::cas::version::Register;
 
@@ -28,6 +29,21 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Reads the decided register of a `cas` key, with its hold.
 pub type ReadWithHold =
     Box<dyn Fn(Route, Key, Mono) -> BoxFuture<'static, Result<Register, Failure>> + Send + Sync>;
+
+/// What the members have last reported (`fallbacks.rs`).
+#[derive(Debug, Default)]
+pub struct Fallbacks {
+    /// The hints that fallbacks had at this moment are gone.
+    pub all_gone: Mono,
+    /// The members that have not answered, or keep only copies.
+    pub awaited: BTreeSet<NodeId>,
+}
+
+/// Whether the purge of a keyspace waits for the fallbacks. Any request may ask for a sloppy quorum, except in a `cas` keyspace.
+pub(super) fn has_fallbacks(keyspace: &Keyspace) -> bool {
+    let is_skipped = canary::is_on(Canary::FallbacksNotAwaited) || canary::is_on(Canary::OnlyCopiesAge);
+    keyspace.conflicts != Conflicts::Cas && !is_skipped
+}
 
 pub struct ReaperParts {
     pub me: NodeId,

@@ -2,6 +2,7 @@
 //! its turn only when the test waits.
 
 use super::*;
+use crate::hinted::queue::{AGELESS, Hint, forget};
 use crate::types::limits::COMMIT_QUEUE;
 
 fn started() -> (Arc<MemoryStorage>, Committer) {
@@ -80,10 +81,9 @@ async fn the_deletion_of_a_fallbacks_hint_is_synced_with_any_durability() {
     let mut parts = samples::parts(storage.clone(), watch::channel(Arc::new(map(3))).1);
     parts.durability = crate::types::policy::Durability::Interval;
     let committer = Committer::start(parts, CommitMode::Thread, &Tasks::default()).expect("a thread");
-    for (stands_in, unsynced) in [(false, 1), (true, 0)] {
-        let hint = crate::hinted::queue::Hint { stands_in, ..crate::node::hinted::bytes_only(1, 1) };
-        let deletion = crate::hinted::queue::forget(crate::types::ids::NodeId(2), &hint);
-        committer.write(deletion).await.expect("stored");
-        assert_eq!(storage.unsynced(), unsynced);
+    for stands_in in [false, true] {
+        let hint = Hint { seq: 1, at: AGELESS, storage_key: key(0), record: "".into(), stands_in, bytes: 1 };
+        committer.write(forget(crate::types::ids::NodeId(2), &hint)).await.expect("stored");
+        assert_eq!(storage.unsynced() == 0, stands_in);
     }
 }

@@ -1,6 +1,6 @@
 //! A model that tries every order of events while a fallback has a deleted value, with the real book of hints, reports and probations.
 //!
-//! The replica stands for the last voter that has got the tombstone, at tick 0. `reap_model.rs` shows that no other voter purges
+//! The replica stands for the last voter that has got the tombstone, at tick 0. `src/tombstone/reap_model.rs` shows that no other voter purges
 //! before it agrees. All wall clocks are as wrong as can be: the grace is over from the start, and the fallback's clock jumps.
 //!
 //! A message arrives in its own tick or in the next one. One that brings the value to the fallback was sent at tick 0. While the
@@ -12,17 +12,21 @@ use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use super::{Members, Reporter, Reports};
-use crate::effort::ci_effort;
-use crate::hinted::kept::OnlyCopies;
-use crate::hinted::queue::{self, AGELESS, Book, Hint, Limits};
-use crate::storage::Storage as _;
-use crate::storage::memory::MemoryStorage;
-use crate::tombstone::probation::{Mirrored, Now, Probations};
-use crate::types::ids::{MapVersion, NodeId};
-use crate::types::time::{Mono, WallMs};
+use quoral::effort::ci_effort;
+use quoral::hinted::kept::OnlyCopies;
+use quoral::hinted::queue::{self, AGELESS, Book, Hint, Limits};
+use quoral::hinted::reports::{Members, Report, Reporter, Reports};
+use quoral::storage::Storage as _;
+use quoral::storage::memory::MemoryStorage;
+use quoral::tombstone::probation::{Mirrored, Now, Probations};
+use quoral::types::ids::{MapVersion, NodeId};
+use quoral::types::time::{Mono, WallMs};
 
 const TICK: Duration = Duration::from_secs(1);
+/// That is enough for a probation, for a hint to be gone, and for a restart after that.
+const TICKS: u64 = 6;
+/// The members have run for this long before tick 0, so their first reports need no wait.
+const WARM_UP: Duration = Duration::from_secs(2);
 const REPLICA: usize = 0;
 const READER: usize = 1;
 const FALLBACK: usize = 2;
@@ -84,7 +88,7 @@ struct World {
 
 impl World {
     fn mono(&self) -> Mono {
-        Mono(self.tick * 1_000_000)
+        Mono(0) + WARM_UP + TICK * self.tick as u32
     }
 
     fn fingerprint(&self) -> u64 {
@@ -144,6 +148,7 @@ type Change<'a> = &'a dyn Fn(&mut World);
 struct Model {
     scene: Scene,
     bug: Option<Bug>,
+    ticks: u64,
 }
 
 impl Model {
@@ -171,22 +176,26 @@ impl Model {
         }
     }
 
+    fn report(self, world: &mut World, node: usize, now: Mono) -> Report {
+        let mut members = self.members(world, node);
+        if self.has(Bug::AnyMap) {
+            members.map = self.members(world, REPLICA).map;
+        }
+        if self.has(Bug::ReporterGoesOn) {
+            members.nodes.clear();
+        }
+        let life = if self.has(Bug::GoneAtOnce) { Duration::ZERO } else { TICK };
+        let held = self.held(world, node);
+        world.reporters[node].report(now, life, &members, held)
+    }
+
     /// The replica asks these members. An answer that takes time would only make it wait longer.
     fn ask(self, world: &mut World, nodes: &[usize]) {
         let now = world.mono();
         let own = self.members(world, REPLICA);
         world.reports.follow(&own);
         for node in nodes.iter().copied() {
-            let mut members = self.members(world, node);
-            if self.has(Bug::AnyMap) {
-                members.map = own.map;
-            }
-            if self.has(Bug::ReporterGoesOn) {
-                members.nodes.clear();
-            }
-            let life = if self.has(Bug::GoneAtOnce) { Duration::ZERO } else { TICK };
-            let held = self.held(world, node);
-            let report = world.reporters[node].report(now, life, &members, held);
+            let report = self.report(world, node, now);
             world.reports.hear(NodeId(node as u64), now, Some(report));
         }
     }
@@ -204,8 +213,7 @@ impl Model {
 
     /// Calls `then` with each change that can follow this state.
     fn changes(self, world: &World, then: &mut dyn FnMut(Change<'_>)) {
-        // Four ticks are enough for a probation and for a hint to be gone, and six for a restart after that.
-        if world.tick < ci_effort(4, 6) {
+        if world.tick < self.ticks {
             then(&|world| world.tick += 1);
         }
         then(&|world| self.ask(world, &[REPLICA, READER]));
@@ -261,13 +269,10 @@ impl Model {
             has_other_hint: false,
             spent_at: None,
         };
-        // The members have been running for long, so their first reports need no wait.
-        for node in [REPLICA, READER, FALLBACK] {
-            let mut members = self.members(&world, node).nodes;
-            if self.has(Bug::ReporterGoesOn) {
-                members.clear();
+        for now in [Mono(0), world.mono()] {
+            for node in [REPLICA, READER, FALLBACK] {
+                self.report(&mut world, node, now);
             }
-            world.reporters[node] = Reporter { members, gone_below: 1, deleted: None };
         }
         self.advance(&mut world);
         world
@@ -307,7 +312,7 @@ impl Model {
 #[test]
 fn f04_no_hint_of_a_fallback_outlives_a_tombstone() {
     for scene in [Scene::OtherHint, Scene::HandOn, Scene::Restart, Scene::Join, Scene::Removal] {
-        let agreed = Model { scene, bug: None }.explore();
+        let agreed = Model { scene, bug: None, ticks: ci_effort(3, TICKS) }.explore();
         assert!(agreed.is_ok_and(|states| states > 0), "{scene:?}: {agreed:?}");
     }
 }
@@ -322,6 +327,6 @@ fn each_part_of_the_rule_is_needed() {
         (Bug::AnyMap, Scene::Join),
         (Bug::ReporterGoesOn, Scene::Removal),
     ] {
-        assert!(Model { scene, bug: Some(bug) }.explore().is_err(), "{bug:?}");
+        assert!(Model { scene, bug: Some(bug), ticks: TICKS }.explore().is_err(), "{bug:?}");
     }
 }

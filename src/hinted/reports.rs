@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::hinted::kept::OnlyCopies;
+use super::kept::OnlyCopies;
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::time::Mono;
 
@@ -128,7 +128,3 @@ impl Reports {
         self.all_gone
     }
 }
-
-#[cfg(test)]
-#[path = "fallbacks_model.rs"]
-mod model;
