@@ -3,8 +3,8 @@
 //! Rules, each with a script in `scripts/hint_*.txt`:
 //! 1. When the target is reachable, its hints are loaded page by page and sent, oldest first. Before that
 //!    nothing is sent.
-//! 2. A hint is deleted when the target has stored it for good, or when it is too old, and in no other case. Any other hint
-//!    is sent again in the next pass.
+//! 2. A hint is deleted only when the target has stored it, or when it is too old. But a fallback's hint stays if the target
+//!    that has stored it may soon stop owning the key. A hint that is not deleted is sent again in the next pass.
 //! 3. The bytes in flight stay within a window. The window grows while the target answers about as fast as it
 //!    can. It is halved, at most once in a round trip, when answers take longer than that: then other
 //!    requests, clients' among them, wait in the queues of the target. (The idea is that of LEDBAT, RFC 6817.

@@ -102,7 +102,7 @@ pub struct Brings {
     /// Whether keyspaces can have histories, with their outboxes, volumes and peer requests (`src/history/mod.rs`).
     pub history: bool,
     /// Whether the hint of a fallback is delivered at any age, because all nodes wait for it before they purge (`src/hinted/reports.rs`).
-    /// Scans find only such hints (`src/hinted/ranges.rs`).
+    /// A sloppy scan finds only the hints that were stored from this level on (`src/hinted/ranges.rs`).
     pub ageless_hints: bool,
     /// Whether a delete without a context reads its `siblings` key first. Older releases return an empty context for an absent key, so
     /// a delete with that would remove values that its client has not seen.

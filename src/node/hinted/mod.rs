@@ -140,8 +140,8 @@ impl Hints {
         map.keyspace_by_id(keyspace).is_some_and(|known| !homes(&map, known, partition).contains(&target))
     }
 
-    /// Whether the owners of a record are changing, and `target` is not in both lists. It may then delete its copy, without anybody
-    /// having compared with it since the hint came.
+    /// Whether the owners of a record are changing, and `target` is only an old or only a new owner. It may then delete its copy
+    /// before any other owner has copied the hint's write from it.
     pub(super) fn may_lose_copy(&self, target: NodeId, storage_key: &[u8]) -> bool {
         let map = self.map.borrow();
         let replicas = schema::split_range(storage_key)
@@ -392,6 +392,7 @@ impl Hints {
     }
 }
 
+/// The nodes that a purge needs reports from.
 pub fn members_of(map: &ClusterMap) -> Members {
     Members { map: map.version, nodes: map.layout.members.iter().map(|member| member.id).collect() }
 }

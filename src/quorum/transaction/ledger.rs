@@ -148,7 +148,7 @@ impl Entry {
         WallMs(self.began.0.saturating_add(millis(self.timeout)))
     }
 
-    /// From when on another transaction may use the request id, if its `IdReuse` allows that.
+    /// After this time, another transaction may use the same request id, if the `IdReuse` of that transaction allows it.
     pub fn reusable_at(&self) -> WallMs {
         WallMs(self.expires_at().0.saturating_add(millis(REQUEST_MEMORY)))
     }

@@ -189,7 +189,7 @@ impl Model {
         world.reporters[node].report(now, life, &members, held)
     }
 
-    /// The replica asks these members. An answer that takes time would only make it wait longer.
+    /// The replica asks these members for their reports, and they answer at once. A slow answer is not modelled, because it only delays the purge.
     fn ask(self, world: &mut World, nodes: &[usize]) {
         let now = world.mono();
         let own = self.members(world, REPLICA);
