@@ -416,8 +416,10 @@ async fn finished<T>(future: &mut Option<BoxFuture<'static, T>>) -> T {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv6Addr;
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use tokio::net::UdpSocket;
     use tokio::time::timeout;
 
     use super::*;
@@ -427,22 +429,59 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// A free port on the loopback address. Another process may take it before the test binds it; then the
-    /// test fails and says so.
-    fn free_port() -> SocketAddr {
-        let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("loopback");
-        socket.local_addr().expect("bound")
+    /// The network of one node. Its socket is bound from the start, because a port that is freed and bound again can be
+    /// taken in between.
+    struct Loopback {
+        socket: Arc<UdpSocket>,
+        address: SocketAddr,
+        lookups_of_late_name: AtomicU32,
+    }
+
+    /// This name stands for the node's own address, but its first lookup fails.
+    const LATE_NAME: &str = "late:7401";
+
+    async fn loopback() -> Arc<Loopback> {
+        let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("loopback"));
+        let address = socket.local_addr().expect("bound");
+        Arc::new(Loopback { socket, address, lookups_of_late_name: AtomicU32::new(0) })
+    }
+
+    impl Network for Loopback {
+        fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+            TcpNetwork.listen(at)
+        }
+        fn connect<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
+            TcpNetwork.connect(to)
+        }
+        fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
+            assert_eq!(at, self.address);
+            Box::pin(async { Ok(self.socket.clone() as Arc<dyn Datagrams>) })
+        }
+        /// Each name has an IPv6 address first, on which no node listens.
+        fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+            Box::pin(async move {
+                let address = if name != LATE_NAME {
+                    name.parse().map_err(io::Error::other)?
+                } else if self.lookups_of_late_name.fetch_add(1, Ordering::Relaxed) == 0 {
+                    return Err(io::Error::other("no such name"));
+                } else {
+                    self.address
+                };
+                Ok(vec![(Ipv6Addr::LOCALHOST, address.port()).into(), address])
+            })
+        }
     }
 
     fn speaker(node: u64, nonce: u64, advertised: String, generation: u64) -> Speaker {
         Speaker { node: NodeId(node), advertised, nonce: Nonce(nonce), generation }
     }
 
-    async fn boot(node: u64, nonce: u64, at: SocketAddr, seeds: &[SocketAddr]) -> GossipHandle {
+    async fn boot(node: u64, nonce: u64, network: &Arc<Loopback>, seeds: &[Arc<Loopback>]) -> GossipHandle {
+        let at = network.address;
         let clock = Arc::new(SystemClock::default());
         let speaker = speaker(node, nonce, at.to_string(), clock.wall().0);
-        let seeds = seeds.iter().map(SocketAddr::to_string).collect();
-        let started = start(Arc::new(TcpNetwork), clock, nonce, speaker, ClusterId(7), at, seeds).await;
+        let seeds = seeds.iter().map(|seed| seed.address.to_string()).collect();
+        let started = start(network.clone(), clock, nonce, speaker, ClusterId(7), at, seeds).await;
         let (handle, driver) = started.expect("binds");
         tokio::spawn(driver);
         handle
@@ -463,10 +502,10 @@ mod tests {
 
     #[tokio::test]
     async fn three_drivers_find_each_other_and_notice_who_goes() {
-        let places: Vec<SocketAddr> = (0..3).map(|_| free_port()).collect();
-        let a = boot(1, 11, places[0], &places[..1]).await;
-        let b = boot(2, 12, places[1], &places[..1]).await;
-        let c = boot(3, 13, places[2], &places[..1]).await;
+        let places = [loopback().await, loopback().await, loopback().await];
+        let a = boot(1, 11, &places[0], &places[..1]).await;
+        let b = boot(2, 12, &places[1], &places[..1]).await;
+        let c = boot(3, 13, &places[2], &places[..1]).await;
         for handle in [&a, &b, &c] {
             until(handle, "two peers", |m| live(m) == 2).await;
         }
@@ -489,61 +528,34 @@ mod tests {
         }
         drop(b);
         until(&a, "b down", |m| m.liveness(NodeId(2)) == Some(Liveness::Down)).await;
-        let b = boot(2, 22, places[1], &places[..1]).await;
+        let b = boot(2, 22, &places[1], &places[..1]).await;
         until(&a, "b back", |m| m.is_live(NodeId(2)) && m.peers[&NodeId(2)].identity.nonce == Nonce(22))
             .await;
         until(&b, "a seen", |m| m.is_live(NodeId(1))).await;
     }
 
-    /// A network in which one name can be looked up only after a while. Each name has an IPv6 address first, on which
-    /// no node listens.
-    struct LateName {
-        asked: AtomicU32,
-        address: SocketAddr,
-    }
-
-    impl Network for LateName {
-        fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-            TcpNetwork.listen(at)
-        }
-        fn connect<'a>(&'a self, to: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
-            TcpNetwork.connect(to)
-        }
-        fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
-            Box::pin(async move { TcpNetwork.bind(at).await })
-        }
-        fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-            let is_late = name == "late:7401" && self.asked.fetch_add(1, Ordering::Relaxed) < 1;
-            let address = if name == "late:7401" { Ok(self.address) } else { name.parse() };
-            let both =
-                |address: SocketAddr| vec![(std::net::Ipv6Addr::LOCALHOST, address.port()).into(), address];
-            let found = address.map(both).map_err(io::Error::other);
-            Box::pin(async move { if is_late { Err(io::Error::other("no such name")) } else { found } })
-        }
-    }
-
     #[tokio::test]
     async fn a_node_waits_for_its_own_name_and_uses_the_addresses_that_fit_its_socket() {
-        let places = [free_port(), free_port()];
-        let a = boot(1, 11, places[0], &[]).await;
-        let network = Arc::new(LateName { asked: AtomicU32::new(0), address: places[1] });
+        let places = [loopback().await, loopback().await];
+        let a = boot(1, 11, &places[0], &[]).await;
+        let at = places[1].address;
         let clock = Arc::new(SystemClock::default());
-        let seeds = vec![places[0].to_string()];
-        let late = speaker(2, 12, "late:7401".into(), 1);
-        let started = start(network, clock, 2, late, ClusterId(7), places[1], seeds).await;
+        let seeds = vec![places[0].address.to_string()];
+        let late = speaker(2, 12, LATE_NAME.into(), 1);
+        let started = start(places[1].clone(), clock, 2, late, ClusterId(7), at, seeds).await;
         let (b, driver) = started.expect("it waits");
         tokio::spawn(driver);
         assert_eq!((live(&b.members()), b.members().standing), (0, Standing::Active));
         let found = until(&a, "b joined", |m| m.is_live(NodeId(2))).await;
-        assert_eq!(found.peers[&NodeId(2)].identity.address, places[1]);
+        assert_eq!(found.peers[&NodeId(2)].identity.address, at);
     }
 
     #[tokio::test]
     async fn a_node_without_a_name_can_leave() {
         let clock = Arc::new(SystemClock::default());
-        let at = free_port();
-        let network = Arc::new(LateName { asked: AtomicU32::new(0), address: at });
-        let late = speaker(2, 12, "late:7401".into(), 1);
+        let network = loopback().await;
+        let at = network.address;
+        let late = speaker(2, 12, LATE_NAME.into(), 1);
         let (b, driver) =
             start(network, clock, 2, late, ClusterId(7), at, Vec::new()).await.expect("it waits");
         tokio::spawn(driver);
@@ -552,12 +564,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_second_process_of_a_live_node_is_refused() {
-        let places: Vec<SocketAddr> = (0..3).map(|_| free_port()).collect();
-        let a = boot(1, 11, places[0], &[]).await;
-        let b = boot(2, 12, places[1], &places[..1]).await;
+        let places = [loopback().await, loopback().await, loopback().await];
+        let a = boot(1, 11, &places[0], &[]).await;
+        let b = boot(2, 12, &places[1], &places[..1]).await;
         until(&b, "joined", |m| live(m) == 1).await;
         until(&a, "joined", |m| live(m) == 1).await;
-        let twin = boot(2, 99, places[2], &places[..1]).await;
+        let twin = boot(2, 99, &places[2], &places[..1]).await;
         let found = until(&twin, "refused", |m| m.standing != Standing::Active).await;
         assert_eq!(found.standing, Standing::Duplicate(b.members().own));
         assert_eq!(b.members().standing, Standing::Active);
