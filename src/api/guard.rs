@@ -350,7 +350,7 @@ impl Guard {
         let map = self.map();
         let who = self.identify(&map, caller).map_err(|why| self.refuse_login(caller, &why))?;
         let mut request = request.0;
-        request.keyspaces.retain(|id| !map.has_dropped(*id));
+        request.keyspaces.retain(|id| !map.is_gone_for_clients(*id));
         let mut entries = Vec::new();
         for id in &request.keyspaces {
             let unknown =

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use crate::ring::discard::Discard;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::types::ids::{LogId, NodeId};

@@ -285,6 +285,13 @@ pub trait HistoryHandler: KvHandler {
 
     /// Sets the window of all histories. Returns the version of the map that has it.
     fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
+
+    /// Returns the version of a map in which these histories are discarded.
+    fn discard_history(
+        &self,
+        by: AsAdmin,
+        wish: history::Discard,
+    ) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>>;
 }
 
 /// Begins restores, which the nodes then carry out by themselves.

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::global::{Global, parse_duration, whole};
+use super::history::list::kept_line;
 use super::history::switch::{HistoryArgs, tell_other_uses};
 use super::mirrored;
 use super::output::{self, CliError, CliResult, Exit, Op};
@@ -341,6 +342,9 @@ impl DropArgs {
         let dropped = in_answer(answer.keyspace)?;
         if global.json() {
             output::print_json(&json!({ "map_version": answer.map_version, "dropped": to_json(&dropped) }))?;
+        } else if let Some(kept) = dropped.history.as_ref().and_then(kept_line) {
+            output::note(format!("keyspace {:?} is dropped, but that frees no space yet", dropped.name));
+            output::note(kept);
         } else {
             let name = dropped.name;
             output::note(format!("keyspace {name:?} is dropped; the nodes delete its records now"));

@@ -289,8 +289,11 @@ impl Filer {
         };
         let mut filed = Vec::new();
         let mut bytes = 0;
+        // A full disk takes only pages without changes. It needs them to drop the old volume.
+        let has_failed = self.pause > self.limits.pause;
+        let is_bare = has_failed && (page.is_seal || (end.next.number == 0 && end.last.is_some()));
         while let Some((key, changes)) = self.gathered.pop_front_if(|(key, changes)| {
-            bytes == 0 || bytes + bytes_of(key, changes) <= self.limits.page_bytes
+            !is_bare && (bytes == 0 || bytes + bytes_of(key, changes) <= self.limits.page_bytes)
         }) {
             bytes += bytes_of(&key, &changes);
             filed.extend(changes.last().map(|last| (key.clone(), last.new.stamp)));

@@ -44,9 +44,10 @@
 //!
 //! - Different keys have no order, even under one partition key. Readers never pass an absent page.
 //! - A log has no final page. Whoever switches it off drains it first, and a closed log ends at its first absent page. Of the
-//!   changes that are made after that drain, any may be missing. Their outboxes are thrown away.
+//!   changes that are made after that drain, any may be missing. Their outboxes are thrown away. So the log of a dropped keyspace stays open for
+//!   as long as it can be restored (`src/ring/kept.rs`).
 //! - While the partition of its next page lacks a majority or room, a shard files nothing. Writes of a key are throttled once its
-//!   outbox is full.
+//!   outbox is full. Only seals may use the reserve of a full disk, so that volumes can still be dropped.
 //! - The busy filers of a node share their memory, but that is no strict bound. Each may still have four reads, a page, and the keys of
 //!   its waiting callers.
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.

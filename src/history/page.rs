@@ -84,6 +84,12 @@ impl Page {
         }
     }
 
+    /// Whether these bytes are a page without changes. Such a page may use the reserve of a full disk.
+    pub fn is_bare(bytes: &[u8]) -> bool {
+        // The number of the changes comes last, so most other pages need not be decoded.
+        bytes.last() == Some(&0) && Page::decode(bytes).is_ok_and(|page| page.changes.is_empty())
+    }
+
     /// The trims that the writer of the next page owes (rule 5): those of earlier pages, and those of this one.
     pub fn owed_trims(&self) -> BTreeMap<Key, Stamp> {
         let own = self.changes.iter().map(|(key, change)| (key.clone(), change.new.stamp));

@@ -4,12 +4,12 @@
 //! and is dropped one window later. So a change is kept for at least the window, and for about a quarter more at most.
 //! Only a running restore that has to read a volume keeps it for longer.
 //!
-//! No wall clock has a part in this, because one that jumps ahead would destroy the history, and one that jumps back would fill the disks.
+//! Wall clocks have almost no part in this, because one that jumps ahead would destroy the history, and one that jumps back would fill the disks.
 //! The cluster map has the age of each volume. A node measures with its monotonic clock for how long it has seen these very ages, and
-//! adds that when it proposes a step. So the ages survive restarts and new nodes.
+//! adds that when it proposes a step. So the ages survive restarts and new nodes. The exception is [`age_at_seal`].
 //!
 //! Invariants:
-//! 1. An age is never more than the time that has really passed.
+//! 1. An age is never more than the time that has really passed, since the last change in a sealed volume or the creation of another.
 //! 2. A volume is added only when all but the newest are sealed. So a shard that can't be filed does not make the map grow.
 //!
 //! Caveat: time does not count while all nodes are down. A restart of all nodes can also lose up to [`NOTE_AGES_AFTER`].
@@ -81,6 +81,21 @@ pub fn due(map: &ClusterMap, elapsed: Duration) -> Vec<Due> {
         due.push(Due::NoteAges);
     }
     due
+}
+
+/// The age with which a volume is sealed. By the wall clocks, its last change was made `quiet` ago.
+///
+/// That time counts only as far as the volume has taken pages for over a quarter of the window, as after the window was shortened.
+/// So a shorter window soon frees a full disk, and a wrong clock can't shorten the usual life of a change.
+pub fn age_at_seal(
+    histories: &Histories,
+    volume: VolumeNumber,
+    elapsed: Duration,
+    quiet: Duration,
+) -> Duration {
+    let noted = histories.volumes.get(&volume).map_or(0, |volume| volume.age_ms);
+    let age = Duration::from_millis(noted).saturating_add(elapsed);
+    quiet.min(age.saturating_sub(histories.window() / VOLUMES_IN_WINDOW))
 }
 
 /// If no log does, the newest volume is empty, and goes with the last log.

@@ -18,6 +18,8 @@ pub fn info_json(of: &HistoryInfo) -> Value {
         "uses": of.uses,
         "created_ms": of.created_ms,
         "earliest_ms": of.earliest_ms,
+        "dropped_ms": of.dropped_ms,
+        "discard": Some(&of.discard).filter(|discard| !discard.is_empty()),
     })
 }
 
@@ -30,7 +32,9 @@ pub fn to_json(all: &HistoriesStatus) -> Value {
         json
     };
     let histories: Vec<Value> = all.histories.iter().map(one).collect();
-    json!({ "window_ms": all.window_ms, "bytes": all.bytes, "histories": histories })
+    let failed =
+        all.failed_restores.iter().map(|of| json!({ "keyspace": of.keyspace, "problem": of.problem }));
+    json!({ "window_ms": all.window_ms, "bytes": all.bytes, "histories": histories, "failed_restores": Value::from_iter(failed) })
 }
 
 /// A line for each history that is being switched on.

@@ -2,14 +2,14 @@
 //! `src/history/mod.rs` explains the protocol.
 //!
 //! A *log* is the history of one keyspace from switching on to switching off. It serves three *uses*: an operator's `--history`, a table's
-//! stream, and a table's recovery. It closes with its last use, and stays listed until its last volume is dropped.
+//! stream, and a table's recovery. It closes when it has no use and no restore needs it, and stays listed until its last volume is dropped.
 //! `src/ring/history_uses.rs` changes the uses, and `src/ring/volumes.rs` the volumes.
 //!
 //! Invariants, which the decoder checks (`src/ring/history_checks.rs`):
 //! 1. The volumes have consecutive numbers, up to the newest one, which is not sealed. There are volumes exactly if there are logs.
-//! 2. A log is closed exactly if it has no use. One that is not closed is the newest log of an existing `cas` keyspace.
+//! 2. A closed log has no use. Any other has a use or a running restore, and is the newest log of a `cas` keyspace in the map.
 //! 3. While a restore fills a keyspace, its log is not `Open`, because imports are no changes.
-//! 4. Only the last stream of a log can be open.
+//! 4. Only the last stream of a log can be open, and only while its keyspace is not dropped.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::kept::Dropped;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
@@ -57,7 +58,7 @@ pub struct Volume {
     pub created: WallMs,
     /// Whether each open shard was found to have a page in a later volume.
     pub is_sealed: bool,
-    /// At least this much time has passed since it was sealed, or else since it was created (`src/history/rotation.rs`).
+    /// At least this much time has passed since its last change if it is sealed, or else since it was created (`src/history/rotation.rs`).
     pub age_ms: u64,
 }
 
@@ -76,6 +77,19 @@ pub struct Log {
     pub recovery: Option<Recovery>,
     /// The oldest first.
     pub streams: Vec<Stream>,
+    /// The encoded map has it in a section of its own.
+    #[serde(skip)]
+    pub fate: Option<Fate>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fate {
+    /// The log is `Open`, and its keyspace is kept (`src/ring/kept.rs`).
+    Dropped(Dropped),
+    /// The log is `Closed` and discarded, and its pages are being deleted (`src/ring/discard.rs`).
+    Erasing,
+    /// The same, but no page is left.
+    Erased,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +125,7 @@ pub struct Stream {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StreamEnd {
-    /// One for each shard. Empty if the stream ends with the log, which is closed then.
+    /// One for each shard. Empty if the stream ends with the log, which has ended then.
     pub ends: Vec<LogPosition>,
 }
 
@@ -206,6 +220,22 @@ impl Log {
         matches!(self.state, LogState::Closed { .. })
     }
 
+    /// Whether clients can make no further change. Readers stop at the first absent page of such a log.
+    pub fn has_ended(&self) -> bool {
+        self.is_closed() || self.dropped().is_some()
+    }
+
+    pub fn dropped(&self) -> Option<&Dropped> {
+        match &self.fate {
+            Some(Fate::Dropped(dropped)) => Some(dropped),
+            Some(Fate::Erasing | Fate::Erased) | None => None,
+        }
+    }
+
+    pub fn is_discarded(&self) -> bool {
+        matches!(self.fate, Some(Fate::Erasing | Fate::Erased))
+    }
+
     pub fn open_stream(&self) -> Option<&Stream> {
         self.streams.last().filter(|stream| stream.ended.is_none())
     }
@@ -248,8 +278,8 @@ impl Log {
         let is_sound = |(index, stream): (usize, &Stream)| {
             let is_last = index + 1 == self.streams.len();
             let ends_well = match &stream.ended {
-                None => is_last,
-                Some(end) => fits(&end.ends) || (end.ends.is_empty() && self.is_closed()),
+                None => is_last && !self.has_ended(),
+                Some(end) => fits(&end.ends) || (end.ends.is_empty() && self.has_ended()),
             };
             ends_well && (stream.begins.is_empty() || fits(&stream.begins))
         };

@@ -183,9 +183,11 @@ fn keyspaces(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             map.modes.histories.open_log(of.id).map(|(id, _)| id),
         )
     };
-    let dropped = before.keyspaces.iter().filter(|known| after.keyspace_by_id(known.id).is_none());
+    let dropped =
+        before.keyspaces.iter().filter(|known| !known.is_kept() && after.is_gone_for_clients(known.id));
     let dropped = dropped.map(|keyspace| one(keyspace, "dropped"));
     let others = after.keyspaces.iter().filter_map(|keyspace| match before.keyspace_by_id(keyspace.id) {
+        _ if keyspace.is_kept() => None,
         None => Some(one(keyspace, "created")),
         Some(known) if known != keyspace || modes(before, known) != modes(after, known) => {
             Some(one(keyspace, "changed"))

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::histories::{Histories, Log, LogState, Volume};
+use super::histories::{Fate, Histories, Log, LogState, Volume};
 use super::layout::ClusterMap;
 use super::partition::Partitions;
+use super::release::Feature;
 use crate::types::error::Invalid;
+use crate::types::ids::LogId;
 use crate::types::limits::{
     HISTORY_MAP_BYTES, HISTORY_SHARDS_MAX, HISTORY_WINDOW_MAX, HISTORY_WINDOW_MIN, VOLUMES_MAX,
 };
 use crate::types::log_position::VolumeNumber;
-use crate::types::policy::{Conflicts, check_long_name, volume_name};
+use crate::types::policy::{Conflicts, check_long_name, kept_name, volume_name};
 use crate::types::time::millis;
 use crate::types::units::{self, TIMES};
 
@@ -50,12 +52,19 @@ impl ClusterMap {
         if !histories.has_sound_clock_steps() {
             return Err(Invalid::new("clock steps", "are too many, or out of order"));
         }
+        let kept = self.keyspaces.iter().filter(|keyspace| keyspace.is_kept());
+        if kept.count() != histories.logs.values().filter_map(Log::dropped).count() || self.keeps_too_much() {
+            return Err(Invalid::new("dropped keyspaces", "are too many, or don't fit the logs"));
+        }
         let mut with_newer_log = BTreeSet::new();
         for (id, log) in histories.logs.iter().rev() {
             check_long_name("name", &log.name)?;
             check_shards(log.shards, self.partitions)?;
+            if log.fate.is_some() || !(log.has_use() || log.is_closed()) {
+                self.level.require(Feature::KeptDrops)?;
+            }
             let is_newest = with_newer_log.insert(log.keyspace);
-            if id.0 > self.version.0 || !(is_newest || log.is_closed()) || !self.is_sound_log(log) {
+            if id.0 > self.version.0 || !(is_newest || log.is_closed()) || !self.is_sound_log(*id, log) {
                 return Err(Invalid::new("history", format!("of {:?} is impossible", log.name)));
             }
         }
@@ -80,11 +89,21 @@ impl ClusterMap {
     }
 
     /// Invariants 2 to 4 for one log.
-    fn is_sound_log(&self, log: &Log) -> bool {
+    fn is_sound_log(&self, id: LogId, log: &Log) -> bool {
         let histories = &self.modes.histories;
         let keyspace = self.keyspace_by_id(log.keyspace);
-        let is_served =
-            keyspace.is_some_and(|of| of.name == log.name && of.conflicts == Conflicts::Cas) && log.has_use();
+        let name = if log.dropped().is_some() { &kept_name(log.keyspace, &log.name) } else { &log.name };
+        let is_served = keyspace.is_some_and(|of| of.name == *name && of.conflicts == Conflicts::Cas)
+            && (log.has_use() || self.is_in_restore(id));
+        let fits_fate = match &log.fate {
+            None => true,
+            Some(Fate::Dropped(dropped)) => {
+                histories.earliest(log).is_some()
+                    && dropped.version <= self.version
+                    && dropped.schema.is_sound()
+            }
+            Some(Fate::Erasing | Fate::Erased) => log.is_closed(),
+        };
         let fits_state = match log.state {
             LogState::Enabling => is_served,
             LogState::Open { .. } => is_served && !self.modes.restoring.contains_key(&log.keyspace),
@@ -94,6 +113,6 @@ impl ClusterMap {
                     && histories.volumes.contains_key(&last_volume)
             }
         };
-        fits_state && log.first_volume <= histories.newest_volume && log.has_sound_streams()
+        fits_state && fits_fate && log.first_volume <= histories.newest_volume && log.has_sound_streams()
     }
 }

@@ -1,5 +1,7 @@
 //! Changes the uses of a keyspace's history in the cluster map. The first use begins a log, and the end of the last one closes it.
 //!
+//! A running restore keeps the log of its source open, so that nothing but a discard can end it.
+//!
 //! An update that the map already has changes nothing. So a proposal in doubt is recognised (`src/ring/keyspaces.rs`).
 
 use std::sync::Arc;
@@ -29,10 +31,16 @@ impl Log {
     fn close(&mut self, last_volume: VolumeNumber) {
         self.is_wanted = false;
         self.recovery = None;
+        self.end_stream();
+        self.state = LogState::Closed { last_volume };
+        self.fate = None;
+    }
+
+    /// Lets an open stream end with the log.
+    pub(super) fn end_stream(&mut self) {
         if let Some(stream) = self.streams.last_mut() {
             stream.ended.get_or_insert_default();
         }
-        self.state = LogState::Closed { last_volume };
     }
 
     /// Refuses positions that were found for another log.
@@ -93,6 +101,40 @@ impl ClusterMap {
         &mut Arc::make_mut(&mut self.modes).histories
     }
 
+    /// Closes a log in this map, which is not proposed yet. The records that are kept for it go too.
+    pub(super) fn close_log(&mut self, id: LogId) {
+        let Some(log) = self.modes.histories.logs.get(&id).filter(|log| !log.is_closed()) else { return };
+        let keyspace = log.keyspace;
+        if log.dropped().is_some() {
+            self.remove_keyspace(keyspace);
+        } else {
+            self.histories_mut().close_log_of(keyspace);
+        }
+    }
+
+    /// Ends the logs that nobody needs any more. It must follow each change that ends a use, a restore or a volume.
+    pub(super) fn end_unused_logs(&mut self) {
+        let histories = &self.modes.histories;
+        let is_restored = |id: LogId| self.level.brings().kept_drops && self.is_in_restore(id);
+        let is_too_old = |log: &Log| {
+            log.dropped().is_some_and(|dropped| !histories.volumes.contains_key(&dropped.last_volume))
+        };
+        let unused = histories
+            .open_logs()
+            .filter(|(id, log)| (!log.has_use() || is_too_old(log)) && !is_restored(*id));
+        for (id, is_too_old) in Vec::from_iter(unused.map(|(id, log)| (id, is_too_old(log)))) {
+            self.close_log(id);
+            if is_too_old {
+                self.histories_mut().logs.remove(&id);
+            }
+        }
+        if self.modes.histories.logs.is_empty() {
+            for volume in std::mem::take(&mut self.histories_mut().volumes).into_values() {
+                self.remove_keyspace(volume.keyspace);
+            }
+        }
+    }
+
     /// Makes an update in this map, which is not proposed yet, and has the keyspace with its other modes. It must be checked afterwards.
     /// `is_new` says whether this map creates the keyspace.
     pub(super) fn update_history(
@@ -119,10 +161,8 @@ impl ClusterMap {
         if let Some(stream) = &update.stream {
             self.update_stream(id, &mut log, stream, update.now)?;
         }
-        if !log.has_use() {
-            log.close(self.modes.histories.newest_volume);
-        }
         self.histories_mut().logs.insert(id, log);
+        self.end_unused_logs();
         Ok(())
     }
 
@@ -158,6 +198,7 @@ impl ClusterMap {
             is_wanted: false,
             recovery: None,
             streams: Vec::new(),
+            fate: None,
         };
         Ok((id, log))
     }
@@ -192,7 +233,7 @@ impl ClusterMap {
             }
             (StreamUpdate::End { .. }, None) => {}
             (StreamUpdate::End { ends }, Some(_)) => {
-                if !ends.is_empty() || log.is_wanted || log.recovery.is_some() {
+                if !ends.is_empty() || log.is_wanted || log.recovery.is_some() || self.is_in_restore(id) {
                     log.check_positions(ends)?;
                 }
                 if let Some(stream) = log.streams.last_mut() {

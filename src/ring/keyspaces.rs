@@ -28,6 +28,7 @@ use super::transition::plans::StagedChange;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::policy::Keyspace;
+use crate::types::time::WallMs;
 
 /// The new settings of a keyspace. Settings that are `None` stay as they are.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -57,7 +58,7 @@ pub enum KeyspaceChange {
     Create(NewKeyspace),
     /// Changes the settings of the keyspace with this name.
     Update(String, KeyspaceUpdate),
-    /// Drops the keyspace with this name and everything that is stored in it.
+    /// Drops the keyspace with this name and everything that is stored in it, unless `src/ring/kept.rs` keeps that.
     Drop(String),
 }
 
@@ -80,13 +81,19 @@ pub struct Edit {
     target: Option<Keyspace>,
     /// The keyspace of a proposal that may have been decided without this node knowing.
     doubt: Option<Keyspace>,
+    now: WallMs,
 }
 
 impl Edit {
     /// Begins a change of the newest map. If `if_version` is given, the change fails unless the map has that
     /// version.
     pub fn new(change: KeyspaceChange, if_version: Option<MapVersion>) -> Edit {
-        Edit { change, if_version, target: None, doubt: None }
+        Edit { change, if_version, target: None, doubt: None, now: WallMs(0) }
+    }
+
+    /// The same change, with the time that the map notes for a drop.
+    pub fn at(self, now: WallMs) -> Edit {
+        Edit { now, ..self }
     }
 
     /// What to do with `map`, which is the newest one. Returns an error if the change is not possible, or no
@@ -214,10 +221,14 @@ impl Edit {
         // The keyspace still exists, so no earlier proposal of this change was decided.
         let is_default = name == DEFAULT_KEYSPACE;
         let mut next = if is_default { map.with_successor(&old)? } else { map.next_version()? };
-        next.remove_keyspace(old.id);
+        next.drop_keyspace(old.id, self.now);
+        // It may have been the target of a restore.
+        next.end_unused_logs();
+        let in_use =
+            |map: &ClusterMap| map.keyspaces.iter().filter(|keyspace| !keyspace.is_internal()).count();
         assert_eq!(
-            next.keyspaces.len() + 1,
-            map.keyspaces.len() + usize::from(is_default),
+            in_use(&next) + 1,
+            in_use(map) + usize::from(is_default),
             "a drop deletes the data of one keyspace only"
         );
         Ok(Next::Propose(next, old))
@@ -229,11 +240,17 @@ impl ClusterMap {
     pub(super) fn remove_keyspace(&mut self, id: KeyspaceId) {
         self.keyspaces.retain(|keyspace| keyspace.id != id);
         self.layout.owners.remove(id);
-        Arc::make_mut(&mut self.modes).forget(id);
-        Arc::make_mut(&mut self.access).forget(id);
+        self.histories_mut().close_log_of(id);
         if let Some(change) = &mut self.plans.change {
             change.quorums.remove(&id);
         }
+        self.forget_settings(id);
+    }
+
+    /// Removes what only the clients and operators of a keyspace need.
+    pub(super) fn forget_settings(&mut self, id: KeyspaceId) {
+        Arc::make_mut(&mut self.modes).forget(id);
+        Arc::make_mut(&mut self.access).forget(id);
         self.plans.staged.retain(|staged| !matches!(staged, StagedChange::Replicas(of, _) if *of == id));
     }
 

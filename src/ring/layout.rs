@@ -38,7 +38,7 @@ use crate::types::error::Invalid;
 use crate::types::hash;
 use crate::types::ids::{ClusterId, KeyspaceId, LayoutVersion, MapVersion, NodeId};
 use crate::types::limits;
-use crate::types::policy::{Conflicts, Keyspace, check_name};
+use crate::types::policy::{Conflicts, Keyspace, check_name, kept_name};
 
 /// First byte of an encoded cluster map.
 pub const MAP_MARKER: u8 = b'M';
@@ -299,14 +299,16 @@ impl ClusterMap {
         let used_up = || Invalid::new("keyspace", "all keyspace ids are used up");
         self.next_keyspace = self.next_keyspace.max(KeyspaceId(id.0.checked_add(1).ok_or_else(used_up)?));
         self.place_keyspace(&keyspace)?;
+        self.note_successor(&keyspace.name);
         self.keyspaces.push(keyspace.clone());
         self.modes = self.modes.updated(id, &modes, self.version);
         modes.history.map_or(Ok(()), |update| self.update_history(&keyspace, &update, true))
     }
 
     /// Volumes have a limit of their own, so that the keyspaces of users can't keep a history from getting its next one.
+    /// So have the kept keyspaces.
     fn counted_keyspaces(&self) -> usize {
-        self.keyspaces.iter().filter(|keyspace| !keyspace.is_volume()).count()
+        self.keyspaces.iter().filter(|keyspace| !keyspace.is_volume() && !keyspace.is_kept()).count()
     }
 
     pub(super) fn check_modes(&self) -> Result<(), Invalid> {
@@ -367,7 +369,8 @@ impl ClusterMap {
         for keyspace in kept {
             let same = |k: &Keyspace| {
                 let n = self.quorum(k, keyspace.n.into()).n;
-                (&k.name, k.conflicts, n) == (&keyspace.name, keyspace.conflicts, keyspace.n)
+                let has_name = keyspace.name == k.name || keyspace.name == kept_name(k.id, &k.name);
+                has_name && (k.conflicts, n) == (keyspace.conflicts, keyspace.n)
             };
             let is_known = self.keyspace_by_id(keyspace.id).is_some_and(same);
             if !is_known && !canary::is_on(Canary::KeyspaceIdReused) {

@@ -20,6 +20,7 @@
 //! a second time. [`aside`] decides whether a node may give up a damaged storage.
 //! [`served`] says which partitions serve clients now, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
+//! A dropped keyspace is [`kept`] while its log can restore it, unless an operator wants to [`discard`] both.
 //!
 //! **Releases.** [`release`] says which protocol and which formats the nodes of a cluster can use, and [`upgrade`] when
 //! all of them are ready for newer ones.
@@ -45,6 +46,7 @@ pub mod aside;
 pub mod candidacy;
 mod clock_steps;
 pub mod decree;
+pub mod discard;
 mod flow;
 mod format;
 pub mod founding;
@@ -54,6 +56,7 @@ mod history_checks;
 mod history_uses;
 mod indexed;
 pub mod joining;
+pub mod kept;
 pub mod keyspaces;
 pub mod layout;
 pub mod ledger;

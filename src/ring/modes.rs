@@ -94,15 +94,14 @@ impl Modes {
         Arc::new(next)
     }
 
-    /// Removes all modes of a keyspace that is dropped.
+    /// Removes all modes of a keyspace that is dropped, except for its log.
     pub(super) fn forget(&mut self, keyspace: KeyspaceId) {
-        let Modes { feeds, restoring, indexes, sites, tables, histories, restores } = self;
+        let Modes { feeds, restoring, indexes, sites, tables, histories: _, restores } = self;
         feeds.remove(&keyspace);
         restoring.remove(&keyspace);
         indexes.remove(&keyspace);
         sites.remove(&keyspace);
         tables.remove(&keyspace);
-        histories.close_log_of(keyspace);
         forget_target(restores, keyspace);
     }
 

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::access::Audited;
 use super::histories::Log;
+use super::kept::{Dropped, Schema};
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::modes::ModesUpdate;
 use super::release::Feature;
@@ -60,8 +62,10 @@ pub enum RestoreError {
     /// It also counts as none while it is still being switched on.
     #[error("keyspace: {keyspace:?} {lack}")]
     NoHistory { keyspace: String, lack: String },
-    /// Its history can still be read, but the records are gone that a restore starts from.
-    #[error("keyspace: {0:?} was dropped, so only a backup can restore it: see `quoral backup restore --at`")]
+    /// Its history may still be read, but the records are gone that a restore starts from.
+    #[error(
+        "keyspace: {0:?} was dropped, and its records of that time are not kept. So only a backup can restore it: see `quoral backup restore --at`"
+    )]
     Dropped(String),
     #[error("keyspace: there is a keyspace {0:?} already, and a restore never overwrites one")]
     Exists(String),
@@ -146,6 +150,17 @@ impl ClusterMap {
         self.modes.restores.iter().find(|(_, restore)| is_like(restore)).map(|(id, _)| *id)
     }
 
+    /// The keyspace that had a name at some time, as far as the map still has it. No time means now. A dropped keyspace stands for
+    /// all later times too, until another one takes its name.
+    pub fn source_at(&self, name: &str, at: Option<WallMs>) -> Option<&Keyspace> {
+        let covers = |dropped: &Dropped| !dropped.is_replaced || at.is_some_and(|at| at <= dropped.at);
+        let mut logs = self.modes.histories.logs.values();
+        match logs.find(|log| log.name == name && log.dropped().is_some_and(covers)) {
+            Some(log) => self.keyspace_by_id(log.keyspace),
+            None => self.keyspace(name),
+        }
+    }
+
     /// Checks a request, and returns the log of each of its sources.
     pub fn logs_to_restore(
         &self,
@@ -157,7 +172,8 @@ impl ClusterMap {
         let histories = &self.modes.histories;
         let mut logs = Vec::new();
         for RestoreOf { source, target, .. } in &request.keyspaces {
-            let keyspace = self.keyspace(source).ok_or_else(|| match histories.newest_log_named(source) {
+            let keyspace = self.source_at(source, request.at);
+            let keyspace = keyspace.ok_or_else(|| match histories.newest_log_named(source) {
                 Some(_) => RestoreError::Dropped(source.clone()),
                 None => RestoreError::Unknown(source.clone()),
             })?;
@@ -202,7 +218,7 @@ impl ClusterMap {
                 return Err(Invalid::new("history", problem).into());
             };
             let target = next.add_target(source, &of.target)?;
-            next.copy_schema(source.id, target, of, now, &mut slots)?;
+            next.copy_schema(self.schema_of(log), target, of, now, &mut slots)?;
             let part = Part {
                 log: id,
                 source: of.source.clone(),
@@ -230,24 +246,24 @@ impl ClusterMap {
             modes: ModesUpdate { restoring: Some(closing_name(self.version)), ..ModesUpdate::default() },
             ..NewKeyspace::with_defaults(name, source.conflicts)
         })?;
-        if let Some(audit) = self.access.audited.get(&source.id).copied() {
-            Arc::make_mut(&mut self.access).audited.insert(id, audit);
-        }
         Ok(id)
     }
 
-    /// Gives a target its indexes, and its schema if it is a table. All targets share the ids that one map can give.
+    /// Gives a target its audit setting, its indexes, and its schema if it is a table. All targets share the ids that one map can give.
     fn copy_schema(
         &mut self,
-        source: KeyspaceId,
+        source: Schema,
         target: KeyspaceId,
         of: &RestoreOf,
         now: WallMs,
         slots: &mut impl Iterator<Item = u64>,
     ) -> Result<(), Invalid> {
-        let table = match (self.modes.tables.get(&source), &of.table) {
+        if source.audit != Audited::Off {
+            Arc::make_mut(&mut self.access).audited.insert(target, source.audit);
+        }
+        let table = match (source.table(), &of.table) {
             (None, None) => None,
-            (Some(own), None) => Some(Arc::new(copy_of(own, &of.target, now))),
+            (Some(own), None) => Some(Arc::new(copy_of(&own, &of.target, now))),
             (Some(own), Some(given)) if own.key == given.key => Some(given.clone()),
             (_, Some(_)) => {
                 return Err(Invalid::new("table", format!("must have the key of {:?}", of.source)));
@@ -255,7 +271,7 @@ impl ClusterMap {
         };
         let indexes: Vec<Index> = match &table {
             Some(table) => table.declared_indexes(),
-            None => self.modes.indexes_of(source).map(|(_, index)| index.clone()).collect(),
+            None => source.indexes,
         };
         let modes = Arc::make_mut(&mut self.modes);
         for index in indexes {

@@ -110,6 +110,8 @@ pub struct Brings {
     /// Whether each first attempt of an AWS SDK has an id of its own (rule 7 of `src/version/cas/receipts.rs`). An older release would
     /// not find its receipt for a retry.
     pub distinct_first_attempts: bool,
+    /// Whether dropped keyspaces are kept for restores, a restore keeps its log open, and logs can be discarded (`src/ring/kept.rs`).
+    pub kept_drops: bool,
 }
 
 impl ReleaseLevel {
@@ -172,6 +174,7 @@ impl ReleaseLevel {
             ageless_hints: level >= 15,
             reading_deletes: level >= 15,
             distinct_first_attempts: level >= 15,
+            kept_drops: level >= 15,
         }
     }
 }
@@ -206,6 +209,7 @@ pub enum Feature {
     WholeBackups,
     ExtendedTables,
     History,
+    KeptDrops,
 }
 
 impl Feature {
@@ -226,6 +230,7 @@ impl Feature {
         Feature::WholeBackups,
         Feature::ExtendedTables,
         Feature::History,
+        Feature::KeptDrops,
     ];
 
     /// The name that refusals and `status` give the feature, and whether a cluster of this level has it.
@@ -249,6 +254,7 @@ impl Feature {
                 ("tables with SSESpecification or multi-attribute index keys", brings.extended_tables)
             }
             Feature::History => ("histories and streams", brings.history),
+            Feature::KeptDrops => ("restores of dropped keyspaces and `history discard`", brings.kept_drops),
         }
     }
 }

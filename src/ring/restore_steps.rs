@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use super::histories::Log;
 use super::layout::ClusterMap;
 use super::release::Feature;
 use super::restores::{Part, Progress, Restore, Stage, Task, closing_name};
 use crate::types::error::Invalid;
-use crate::types::ids::MapVersion;
+use crate::types::ids::{KeyspaceId, LogId, MapVersion};
 use crate::types::limits::RESTORES_MAX;
 use crate::types::log_position::{LogPosition, VolumeNumber};
 
@@ -23,6 +24,9 @@ impl ClusterMap {
         restore.parts.values().find_map(|part| {
             let source = &part.source;
             let log = histories.logs.get(&part.log);
+            if log.is_some_and(Log::is_discarded) {
+                return Some(format!("the history of {source:?} was discarded"));
+            }
             // Once the ends are known, the pages are all that is needed.
             if restore.stage != Stage::Undoing && log.is_none_or(|log| log.is_closed()) {
                 return Some(format!("{source:?} was dropped, or its history was switched off"));
@@ -30,6 +34,19 @@ impl ClusterMap {
             let is_dropped = |from: &LogPosition| log.is_none_or(|log| from.page < histories.start_of(log));
             part.unread().any(is_dropped).then(|| format!("the changes of {source:?} are no longer kept"))
         })
+    }
+
+    /// Whether a restore that can still end has this log as a source.
+    pub(super) fn is_in_restore(&self, log: LogId) -> bool {
+        let has_source = |restore: &&Restore| restore.parts.values().any(|part| part.log == log);
+        self.modes.restores.values().filter(has_source).any(|restore| self.restore_problem(restore).is_none())
+    }
+
+    /// Why the restore that fills this keyspace can never end.
+    pub fn failed_restore_of(&self, target: KeyspaceId) -> Option<String> {
+        self.restore_problem(
+            self.modes.restores.values().find(|restore| restore.parts.contains_key(&target))?,
+        )
     }
 
     /// Whether a restore that can still end has to read this volume.
@@ -56,6 +73,7 @@ impl ClusterMap {
             let targets = &self.modes.restores[&id].parts;
             modes.restoring.retain(|keyspace, _| !targets.contains_key(keyspace));
             modes.restores.remove(&id);
+            next.end_unused_logs();
         }
         next.check_modes()?;
         Ok((next.modes.restores != self.modes.restores).then_some(next))

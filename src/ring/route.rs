@@ -80,9 +80,11 @@ impl Route {
         Route { partition, replicas, homes, ..self.clone() }
     }
 
-    /// The route of the same request under another map. `None` if the keyspace does not exist there.
+    /// The route of the same request under another map. `None` if the keyspace was dropped in between.
     pub fn under(&self, map: Arc<ClusterMap>) -> Option<Route> {
-        let keyspace = KeyspaceRef::find(&map, |keyspace| keyspace.id == self.keyspace.id)?;
+        let is_same =
+            |keyspace: &Keyspace| keyspace.id == self.keyspace.id && keyspace.name == self.keyspace.name;
+        let keyspace = KeyspaceRef::find(&map, is_same)?;
         let replicas = replicas_of(&map, &keyspace, self.partition);
         let homes = replicas.nodes();
         Some(Route { map, keyspace, replicas, homes, ..self.clone() })

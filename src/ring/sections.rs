@@ -16,11 +16,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access::Access;
+use super::histories::Fate;
 use super::layout::ClusterMap;
 use super::modes::Modes;
 use super::release::ReleaseLevel;
 use crate::dynamodb::table::Table;
-use crate::types::ids::KeyspaceId;
+use crate::types::ids::{KeyspaceId, LogId};
 
 /// The fields that format 2 has: members, owners, keyspaces and plans. Each map has this section.
 const BASE: u8 = 1;
@@ -38,6 +39,8 @@ const SIGNING_KEYS: u8 = 9;
 const EXTENDED_TABLES: u8 = 10;
 const HISTORIES: u8 = 11;
 const RESTORES: u8 = 12;
+/// The logs whose keyspaces are kept, and those that are discarded.
+const FATES: u8 = 13;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -75,6 +78,8 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(SIGNING_KEYS, &map.access.signing_keys)?;
     sections.put(HISTORIES, histories)?;
     sections.put(RESTORES, restores)?;
+    let fates = histories.logs.iter().filter_map(|(id, log)| Some((*id, log.fate.clone()?)));
+    sections.put(FATES, &BTreeMap::from_iter(fates))?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -97,6 +102,10 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         histories: sections.get(HISTORIES)?,
         restores: sections.get(RESTORES)?,
     };
+    let mut fates: BTreeMap<LogId, Fate> = sections.get(FATES)?;
+    for (id, log) in &mut modes.histories.logs {
+        log.fate = fates.remove(id);
+    }
     let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
     for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {
         tables.insert(id, serde_json::from_str(&json).map_err(|_| postcard::Error::SerdeDeCustom)?);

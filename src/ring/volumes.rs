@@ -28,8 +28,8 @@ pub enum Upkeep {
     NoteAges,
     /// With the present time.
     Add(WallMs),
-    /// Each open shard must have a page in a later volume.
-    Seal(VolumeNumber),
+    /// Each open shard must have a page in a later volume. The volume gets this age (`src/history/rotation.rs`).
+    Seal(VolumeNumber, Duration),
     /// The logs and streams that end in it go too, and the other volumes go with the last log. The value must have each open log with
     /// pages in that volume.
     DropOldest(Filed),
@@ -50,9 +50,9 @@ impl ClusterMap {
         match step {
             Upkeep::NoteAges => {}
             Upkeep::Add(now) => next.add_volume(self.new_volume_replicas(None), *now)?,
-            Upkeep::Seal(number) => {
+            Upkeep::Seal(number, age) => {
                 if let Some(volume) = next.histories_mut().volumes.get_mut(number) {
-                    *volume = Volume { is_sealed: true, age_ms: 0, ..*volume };
+                    *volume = Volume { is_sealed: true, age_ms: millis(*age), ..*volume };
                 }
             }
             Upkeep::DropOldest(filed) => next.drop_oldest_volume(filed),
@@ -82,13 +82,8 @@ impl ClusterMap {
         let histories = self.histories_mut();
         let Some((number, oldest)) = histories.volumes.pop_first() else { return };
         histories.logs.retain(|id, log| log.outlives(number, filed.get(id)));
-        let mut dropped = vec![oldest];
-        if histories.logs.is_empty() {
-            dropped.extend(std::mem::take(&mut histories.volumes).into_values());
-        }
-        for volume in dropped {
-            self.remove_keyspace(volume.keyspace);
-        }
+        self.remove_keyspace(oldest.keyspace);
+        self.end_unused_logs();
     }
 
     /// The volume in which a new log of `keyspace` begins. It is added to this map if the newest one won't do.
@@ -134,7 +129,7 @@ impl ClusterMap {
         change.map_or(keyspace.n, |change| planned(change, keyspace))
     }
 
-    fn add_volume(&mut self, n: u8, now: WallMs) -> Result<(), KeyspaceError> {
+    pub(super) fn add_volume(&mut self, n: u8, now: WallMs) -> Result<(), KeyspaceError> {
         let number = self.modes.histories.newest_volume.next();
         let spec =
             NewKeyspace { n: Some(n), ..NewKeyspace::with_defaults(&volume_name(number), Conflicts::Cas) };
@@ -147,7 +142,7 @@ impl ClusterMap {
     }
 
     /// `joining` is about to get a log.
-    fn new_volume_replicas(&self, joining: Option<&Keyspace>) -> u8 {
+    pub(super) fn new_volume_replicas(&self, joining: Option<&Keyspace>) -> u8 {
         let change = self.plans.change.clone().unwrap_or_default();
         let needs = self.logged().chain(joining).map(|keyspace| keyspace.n.max(planned(&change, keyspace)));
         needs.fold(USUAL_REPLICAS, u8::max).min(self.settled_members(&change))
@@ -159,16 +154,18 @@ impl ClusterMap {
     }
 
     /// Makes the number of the volumes' replicas follow a change of the cluster. This map has the joining members already.
-    /// A volume's own number counts too, so it shrinks only if an operator or the number of nodes demands it.
+    /// A volume's own number counts too, so it shrinks only if an operator or the number of nodes demands it. A kept keyspace only
+    /// shrinks, so that it never keeps a node from leaving.
     pub(super) fn resize_volumes(&self, change: &mut Change) {
         let staying = self.layout.members.len().saturating_sub(change.leaving.len());
         let needed = self.logged().map(|keyspace| planned(change, keyspace)).fold(USUAL_REPLICAS, u8::max);
-        for volume in self.keyspaces.iter().filter(|keyspace| keyspace.is_volume()) {
-            let n = needed.max(planned(change, volume)).min(u8::try_from(staying).unwrap_or(u8::MAX));
-            if n == volume.n {
-                change.quorums.remove(&volume.id);
+        for keyspace in self.keyspaces.iter().filter(|keyspace| keyspace.is_volume() || keyspace.is_kept()) {
+            let least = if keyspace.is_volume() { needed } else { 0 };
+            let n = least.max(planned(change, keyspace)).min(u8::try_from(staying).unwrap_or(u8::MAX));
+            if n == keyspace.n {
+                change.quorums.remove(&keyspace.id);
             } else {
-                change.quorums.insert(volume.id, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 });
+                change.quorums.insert(keyspace.id, Quorum { n, r: n / 2 + 1, w: n / 2 + 1 });
             }
         }
     }

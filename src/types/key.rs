@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::error::Invalid;
 use super::hash;
 use super::limits;
+use super::policy::first_name;
 
 /// A validated key. The partition key has 1 to 1 024 bytes, the sort key 0 to 1 024.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -54,10 +55,10 @@ pub struct Position(pub u64);
 
 impl Position {
     /// The position of a key: the first 8 bytes (big endian) of the blake3 hash of the keyspace name, a zero
-    /// byte and the partition key.
+    /// byte and the partition key. The keys of a keyspace stay in their places when its drop renames it.
     pub fn of(keyspace: &str, partition_key: &[u8]) -> Position {
         let mut hasher = hash::Hasher::new();
-        hasher.update(keyspace.as_bytes()).update(&[0]).update(partition_key);
+        hasher.update(first_name(keyspace).as_bytes()).update(&[0]).update(partition_key);
         Position(u64::from_be_bytes(hasher.finish()))
     }
 }

@@ -340,6 +340,10 @@ pub const DISK_RESERVE_PART: u64 = 16;
 pub const RESERVE_PART_FOR_READS: u64 = 2;
 /// The same for the records of transactions. They have their own part, so that they can't use up that of reads.
 pub const RESERVE_PART_FOR_LEDGER: u64 = 8;
+/// The same for the old values that deletes leave for a history. The engine writes them again, and can't free them yet.
+pub const RESERVE_PART_FOR_OLD_VALUES: u64 = 8;
+/// The same for the pages without changes that a history needs before it can drop a volume.
+pub const RESERVE_PART_FOR_SEALS: u64 = 16;
 /// The greatest value that can be configured for the limits on stored bytes of hints (for one node and for
 /// all nodes). It is also the default for one node.
 pub const HINT_BYTES_MAX: u64 = 1 << 40;

@@ -159,14 +159,31 @@ pub const LEDGER: &str = "@transactions";
 /// The names of the keyspaces with the pages of histories begin with this.
 pub const VOLUME_PREFIX: &str = "@history-";
 
+/// The names of dropped keyspaces whose records are kept begin with this (`src/ring/kept.rs`).
+const KEPT_PREFIX: &str = "@dropped-";
+
 pub fn volume_name(number: VolumeNumber) -> String {
     format!("{VOLUME_PREFIX}{number}")
+}
+
+pub fn kept_name(id: KeyspaceId, name: &str) -> String {
+    format!("{KEPT_PREFIX}{}-{name}", id.0)
+}
+
+/// The name with which a keyspace was created. It differs only for a kept one.
+pub fn first_name(name: &str) -> &str {
+    name.strip_prefix(KEPT_PREFIX).and_then(|rest| rest.split_once('-')).map_or(name, |(_, first)| first)
 }
 
 impl Keyspace {
     /// Whether only nodes use it. Lists of keyspaces and backups leave it out.
     pub fn is_internal(&self) -> bool {
-        self.is_ledger() || self.is_volume()
+        self.is_ledger() || self.is_volume() || self.is_kept()
+    }
+
+    /// Whether it was dropped, and its records are kept for restores.
+    pub fn is_kept(&self) -> bool {
+        self.name.starts_with(KEPT_PREFIX)
     }
 
     pub fn is_ledger(&self) -> bool {

@@ -3,12 +3,13 @@
 use crate::api::expires_for_wire;
 use crate::api::history::{HistoriesView, LogView};
 use crate::proto;
-use crate::ring::histories::{ClockStep, Histories, Log, LogState};
+use crate::ring::histories::{ClockStep, Fate, Histories, Log, LogState};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::LogId;
 use crate::types::key::Key;
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
+use crate::types::policy::Keyspace;
 use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
 use crate::version::cas::outbox::{Change, Image, Origin};
@@ -113,8 +114,13 @@ pub fn read_clock_step(told: proto::ClockStep) -> ClockStep {
 pub fn info(histories: &Histories, id: LogId, log: &Log) -> proto::HistoryInfo {
     let state = match log.state {
         LogState::Enabling => "enabling",
-        LogState::Open { .. } => "open",
-        LogState::Closed { .. } => "closed",
+        LogState::Open { .. } if !log.has_ended() => "open",
+        LogState::Open { .. } | LogState::Closed { .. } => "closed",
+    };
+    let discard = match log.fate {
+        Some(Fate::Erasing) => "erasing",
+        Some(Fate::Erased) => "erased",
+        Some(Fate::Dropped(_)) | None => "",
     };
     let uses = [
         (log.is_wanted, "history"),
@@ -131,6 +137,8 @@ pub fn info(histories: &Histories, id: LogId, log: &Log) -> proto::HistoryInfo {
         created_ms: log.created.0,
         earliest_stamp: histories.earliest(log).map(|stamp| stamp.0),
         earliest_ms: histories.earliest_time(log).map(|time| time.0),
+        dropped_ms: log.dropped().map(|dropped| dropped.at.0),
+        discard: discard.into(),
         ..Default::default()
     }
 }
@@ -143,10 +151,18 @@ pub fn histories_status(map: &ClusterMap, view: HistoriesView) -> proto::Histori
         ..info(&map.modes.histories, id, &log)
     };
     let targets = map.modes.restores.values().flat_map(|restore| restore.parts.keys());
+    let targets = targets.filter_map(|id| map.keyspace_by_id(*id));
+    let failed = |target: &Keyspace| {
+        Some(proto::FailedRestore {
+            keyspace: target.name.clone(),
+            problem: map.failed_restore_of(target.id)?,
+        })
+    };
     proto::HistoriesStatus {
         window_ms: millis(view.window),
         bytes: view.bytes,
         histories: view.logs.into_iter().map(one).collect(),
-        restoring: targets.filter_map(|id| Some(map.keyspace_by_id(*id)?.name.clone())).collect(),
+        failed_restores: targets.clone().filter_map(failed).collect(),
+        restoring: targets.map(|target| target.name.clone()).collect(),
     }
 }

@@ -189,6 +189,45 @@ fn a_burst_of_large_values_leaves_room_to_drop_them() {
     fill_and_drop(&disk, 60, 1_000_000);
 }
 
+/// The value of a deleted key stays in its outbox, and the engine writes it again.
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn deletes_beside_a_history_leave_the_reserve_and_a_discard_makes_room() {
+    let Some(disk) = on_small_disk("size=240m", &["lsm"]) else {
+        return;
+    };
+    let mut cluster = cluster_on(&disk);
+    run(&cluster, &["keyspace", "create", "photos", "--conflicts", "cas", "--history"]).expect("created");
+    let file = cluster.dir.path().join("photo");
+    let path = file.to_str().expect("a name");
+    let keys = Vec::from_iter((0..30).map(|number| format!("photo {number}")));
+    let mut photo = vec![0; 400_000];
+    for key in &keys {
+        blake3::Hasher::new().update(key.as_bytes()).finalize_xof().fill(&mut photo);
+        fs::write(&file, &photo).expect("written");
+        run(&cluster, &["put", "--keyspace", "photos", key, "--file", path]).expect("put");
+    }
+    run(&cluster, &["history", "show", "photos", "no such key"]).expect("all changes are filed");
+    for node in &cluster.nodes {
+        eventually(Duration::from_secs(30), || {
+            leave_free(&disk, 13 << 20);
+            metric(node, "quoral_disk_full")
+                .and_then(|full| (full == 1).then_some(()).ok_or("it has room".into()))
+        });
+    }
+
+    let delete = |key: &String| run(&cluster, &["del", "--keyspace", "photos", key]);
+    let (refused, error) = keys.iter().find_map(|key| Some((key, delete(key).err()?))).expect("a refusal");
+    assert!(error.contains("quoral history discard") && error.contains("nothing was applied"), "{error}");
+    assert_ne!(refused, &keys[0], "the first deletes may use the reserve");
+    run(&cluster, &["get", "--keyspace", "photos", refused]).expect("it is still there");
+
+    run(&cluster, &["history", "discard", "photos", "--yes"]).expect("discarded");
+    eventually(Duration::from_secs(30), || delete(refused));
+    eventually(Duration::from_secs(60), || run(&cluster, &["put", "large", "--file", path]));
+    cluster.check();
+}
+
 /// Loads more than the disk holds into a keyspace, drops that keyspace, and waits until there is room again.
 fn fill_and_drop(disk: &Path, keys: usize, value_bytes: usize) {
     let mut cluster = cluster_on(disk);

@@ -4,6 +4,7 @@ mod clocks;
 mod command;
 mod dropped;
 mod grpc;
+mod kept;
 
 use quoral_client::{Client, Keyspace};
 use serde_json::Value;

@@ -2624,6 +2624,16 @@ pub struct HistoriesStatus {
     /// The names of the keyspaces that the nodes fill from a history now.
     #[prost(string, repeated, tag = "4")]
     pub restoring: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those among them whose restore can never end.
+    #[prost(message, repeated, tag = "5")]
+    pub failed_restores: ::prost::alloc::vec::Vec<FailedRestore>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailedRestore {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// The history of one keyspace, from switching on to switching off. Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2646,7 +2656,7 @@ pub struct HistoryInfo {
     pub uses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "7")]
     pub created_ms: u64,
-    /// The earliest stamp that can be restored, and its time. They are set only while the history is open.
+    /// The earliest stamp that can be restored, and its time. They are set only while the history is open, or `dropped_ms` is set.
     #[prost(uint64, optional, tag = "8")]
     pub earliest_stamp: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "9")]
@@ -2657,6 +2667,12 @@ pub struct HistoryInfo {
     /// The names of the nodes for which the enabling waits.
     #[prost(string, repeated, tag = "11")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the keyspace was dropped. It is set only while its records are kept, so that it can still be restored.
+    #[prost(uint64, optional, tag = "12")]
+    pub dropped_ms: ::core::option::Option<u64>,
+    /// Empty unless the history was discarded. Then it is erasing or erased.
+    #[prost(string, tag = "13")]
+    pub discard: ::prost::alloc::string::String,
 }
 /// Times are milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7455,8 +7471,25 @@ pub struct KeepHistoryResponse {
     pub map_version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardHistoryRequest {
+    /// It means the histories of all keyspaces that have had this name.
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// Whether the history that still takes changes is spared.
+    #[prost(bool, tag = "2")]
+    pub only_ended: bool,
+    /// Whether running restores may fail for this.
+    #[prost(bool, tag = "3")]
+    pub end_restores: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardHistoryResponse {
+    #[prost(uint64, tag = "1")]
+    pub map_version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoredKeyspace {
-    /// The keyspace with the history, and the new one.
+    /// The keyspace with the history, and the new one. The source is the keyspace that had this name at the time, and may be dropped.
     #[prost(string, tag = "1")]
     pub source: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -7760,6 +7793,32 @@ pub mod histories_client {
                 .insert(GrpcMethod::new("quoral.v1.Histories", "KeepHistory"));
             self.inner.unary(req, path, codec).await
         }
+        /// Ends histories and deletes their changes now, together with the kept records of dropped keyspaces. It needs the right `admin`.
+        /// It returns INVALID_ARGUMENT if there is no such history, or if a restore needs one and `end_restores` is not set.
+        pub async fn discard_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardHistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/DiscardHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "DiscardHistory"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7811,6 +7870,15 @@ pub mod histories_server {
             request: tonic::Request<super::KeepHistoryRequest>,
         ) -> std::result::Result<
             tonic::Response<super::KeepHistoryResponse>,
+            tonic::Status,
+        >;
+        /// Ends histories and deletes their changes now, together with the kept records of dropped keyspaces. It needs the right `admin`.
+        /// It returns INVALID_ARGUMENT if there is no such history, or if a restore needs one and `end_restores` is not set.
+        async fn discard_history(
+            &self,
+            request: tonic::Request<super::DiscardHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardHistoryResponse>,
             tonic::Status,
         >;
     }
@@ -8105,6 +8173,51 @@ pub mod histories_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = KeepHistorySvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quoral.v1.Histories/DiscardHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardHistorySvc<T: Histories>(pub Arc<T>);
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::DiscardHistoryRequest>
+                    for DiscardHistorySvc<T> {
+                        type Response = super::DiscardHistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Histories>::discard_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardHistorySvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -40,7 +40,7 @@ impl Guard {
         let entry = match map.modes.histories.logs.get(&log) {
             None => self.login(map, caller).map(|_| Entry::default())?,
             // Another keyspace may have its name by now, and belong to others.
-            Some(log) if map.keyspace_by_id(log.keyspace).is_none() => {
+            Some(log) if map.is_gone_for_clients(log.keyspace) => {
                 let need = Need::Read(Target { keyspace: None, partition_key: &[] });
                 let right = format!("`read` for all keyspaces, since keyspace {:?} was dropped", log.name);
                 self.require(caller, verb, need, &right).map(|_| Entry::default())?

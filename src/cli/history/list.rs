@@ -29,12 +29,30 @@ pub async fn run(global: &Global) -> CliResult {
         output::note("no keyspace has a history; `quoral keyspace update NAME --history` begins one");
     } else {
         let closed = all.histories.iter().filter(|of| of.state == "closed");
-        let ended = String::from_iter(closed.map(|of| ended_line(of) + "\n"));
+        let ended = String::from_iter(closed.map(closed_lines));
         output::print(
             table(&all.histories) + &histories::enabling_lines(&all) + &ended + &size_line(&all) + "\n",
         )?;
     }
     Ok(Exit::Done)
+}
+
+fn closed_lines(of: &HistoryInfo) -> String {
+    let name = printable(&of.keyspace);
+    match of.discard.as_str() {
+        "" => format!("{}\n{}", ended_line(of), kept_line(of).map_or_else(String::new, |line| line + "\n")),
+        "erased" => format!("the history of {name} was discarded, and its changes are deleted\n"),
+        _ => format!("the history of {name} was discarded, and its changes are being deleted\n"),
+    }
+}
+
+/// Says how to restore a dropped keyspace, and how to free its space. `None` if its records are not kept.
+pub fn kept_line(of: &HistoryInfo) -> Option<String> {
+    let (name, dropped) = (&of.keyspace, WallMs(of.dropped_ms?).utc());
+    Some(printable(&format!(
+        "the records of {name} are kept for the window: `quoral history restore {name} --at {dropped} --as NAME` \
+         brings them back, and `quoral history discard {name} --ended --yes` frees their space"
+    )))
 }
 
 /// Says how to read a history that has ended. Its name alone may mean a newer one.

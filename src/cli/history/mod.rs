@@ -1,5 +1,6 @@
 //! `history`: shows the changes that keyspaces keep, and sets for how long they do. `src/history/mod.rs` has the protocol.
 
+mod discard;
 mod keep;
 mod lines;
 pub mod list;
@@ -29,6 +30,7 @@ pub enum HistoryVerb {
     List,
     Keep(keep::KeepArgs),
     Restore(restore::RestoreArgs),
+    Discard(discard::DiscardArgs),
 }
 
 impl HistoryVerb {
@@ -40,6 +42,7 @@ impl HistoryVerb {
             }
             HistoryVerb::List => "the list has the histories of all keyspaces",
             HistoryVerb::Keep(_) => "all keyspaces have the same window",
+            HistoryVerb::Discard(_) => "the keyspace is the argument: `quoral history discard KEYSPACE`",
             HistoryVerb::Restore(_) => {
                 "the keyspaces are arguments: `quoral history restore KEYSPACE --as NAME`"
             }
@@ -51,6 +54,7 @@ impl HistoryVerb {
             HistoryVerb::Show(args) => block_on(args.run(global)),
             HistoryVerb::List => global.run(list::run(global)),
             HistoryVerb::Keep(args) => global.run(args.run(global)),
+            HistoryVerb::Discard(args) => global.run(args.run(global)),
             HistoryVerb::Restore(args) => global.run(args.run(global)),
         }
     }

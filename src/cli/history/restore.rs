@@ -38,7 +38,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
   quoral history restore orders --at 10m --as old_orders
   quoral history restore")]
 pub struct RestoreArgs {
-    /// The keyspaces with a history. They stay as they are.
+    /// The keyspaces with a history, also dropped ones. They stay as they are.
     #[arg(value_name = "KEYSPACE")]
     sources: Vec<String>,
     /// A time with its zone, or how long ago, such as 10m. [default: now]

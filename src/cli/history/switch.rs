@@ -41,8 +41,10 @@ impl HistoryArgs {
 
 /// After `--no-history`, someone who needs room on the disks must know what still keeps the history.
 pub fn tell_other_uses(keyspace: &KeyspaceInfo) {
-    if let Some(history) = &keyspace.history {
-        let uses = history.uses.join(" and ");
-        note(format!("the history goes on for the table's {uses}, which only DynamoDB's calls switch off"));
-    }
+    let Some(history) = &keyspace.history else { return };
+    let reason = match history.uses.join(" and ").as_str() {
+        "" => "until a running restore is complete".to_owned(),
+        uses => format!("for the table's {uses}, which DynamoDB's calls switch off"),
+    };
+    note(format!("the history goes on {reason}; `quoral history discard` ends it now"));
 }

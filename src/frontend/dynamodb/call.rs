@@ -70,6 +70,13 @@ impl KnownTable {
         self.map.modes.restoring.contains_key(&self.id)
     }
 
+    /// Fails if a restore can never fill this table. Amazon has no status for that, and a waiter stops at this error.
+    pub fn check_restore(&self) -> Result<(), ApiError> {
+        let Some(problem) = self.map.failed_restore_of(self.id) else { return Ok(()) };
+        let text = format!("The restore of {} has failed, because {problem}. Delete this table", self.name);
+        Err(ErrorType::Validation.with(text))
+    }
+
     /// The log that takes the changes of the table.
     pub fn log(&self) -> Option<&Log> {
         self.map.modes.histories.open_log(self.id).map(|(_, log)| log)
@@ -131,6 +138,7 @@ impl Call {
         }
         let table = Box::pin(self.newest_table(name)).await?;
         if table.is_restoring() {
+            table.check_restore()?;
             return Err(ErrorType::ResourceNotFound
                 .with(format!("{NOT_FOUND}: the restore of {name} is not complete")));
         }
@@ -146,6 +154,6 @@ impl Call {
 
     /// Must follow each read. The node has looked the table up by its name, which may belong to another keyspace by now.
     pub fn check_same(&self, table: &KnownTable) -> Result<(), ApiError> {
-        if self.node.map().has_dropped(table.id) { Err(ApiError::table_gone()) } else { Ok(()) }
+        if self.node.map().is_gone_for_clients(table.id) { Err(ApiError::table_gone()) } else { Ok(()) }
     }
 }

@@ -9,7 +9,7 @@ use super::call::split;
 use super::cluster::change_status;
 use super::convert;
 use crate::api::HistoryHandler;
-use crate::api::history::{FoundLog, HistoryRead, Start};
+use crate::api::history::{Discard, FoundLog, HistoryRead, Start};
 use crate::api::valid::{self, Valid};
 use crate::frontend::admission::hold;
 use crate::proto::seek_history_request::Start as ToldStart;
@@ -19,6 +19,7 @@ use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
 use crate::types::key::check_partition_key;
 use crate::types::log_position::{LogPosition, Shard};
+use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 use crate::wire::history::{change, clock_step, histories_status, info, position, read_position, read_shard};
@@ -144,6 +145,18 @@ impl<H: HistoryHandler> Histories for HistoryService<H> {
         let by = self.0.guard().admin(&call.caller, "keep history").map_err(|f| convert::status(&f))?;
         let kept = self.0.keep_history(by, Duration::from_millis(window_ms)).await;
         Ok(Response::new(proto::KeepHistoryResponse { map_version: kept.map_err(change_status)? }))
+    }
+
+    async fn discard_history(
+        &self,
+        request: Request<proto::DiscardHistoryRequest>,
+    ) -> Result<Response<proto::DiscardHistoryResponse>, Status> {
+        let (call, proto::DiscardHistoryRequest { keyspace, only_ended, end_restores }) = split(request)?;
+        let by = self.0.guard().admin(&call.caller, "discard history").map_err(|f| convert::status(&f))?;
+        check_long_name("keyspace", &keyspace).map_err(convert::invalid)?;
+        let wish = Discard { keyspace, only_ended, ends_restores: end_restores };
+        let discarded = self.0.discard_history(by, wish).await;
+        Ok(Response::new(proto::DiscardHistoryResponse { map_version: discarded.map_err(change_status)? }))
     }
 }
 

@@ -60,7 +60,7 @@ impl LastBackups {
                 let known = marks.0.entry(keyspace).or_insert(mark);
                 *known = mark.max(*known).min(now);
             }
-            marks.0.retain(|keyspace, _| map.keyspace_by_id(*keyspace).is_some());
+            marks.0.retain(|keyspace, _| map.keyspace_by_id(*keyspace).is_some_and(|known| !known.is_kept()));
             (before, marks.clone())
         };
         if after != before {
@@ -100,7 +100,9 @@ impl LastBackups {
             .lock()
             .0
             .iter()
-            .filter_map(|(id, mark)| Some((map.keyspace_by_id(*id)?.name.clone(), *mark)))
+            .filter_map(|(id, mark)| {
+                Some((map.keyspace_by_id(*id).filter(|known| !known.is_kept())?.name.clone(), *mark))
+            })
             .collect()
     }
 

@@ -46,6 +46,10 @@ pub struct Ownership {
     maps: Arc<Maps>,
 }
 
+fn dropped(id: KeyspaceId) -> PeerRefusal {
+    PeerRefusal::stale_layout(format!("keyspace {id} was dropped"))
+}
+
 /// Refuses a peer request that serves a client if the two nodes know different owners of the partition.
 fn check_owners(
     from: &Sender,
@@ -54,6 +58,9 @@ fn check_owners(
     partition: PartitionId,
 ) -> Result<(), PeerRefusal> {
     let Some(asked) = from.owners else { return check_layout(from, map) };
+    if asked.last_added < map.usable_since(keyspace) {
+        return Err(dropped(keyspace.id));
+    }
     let known = map.owners_version(keyspace, partition).map(|known| known.epoch);
     match known.map(|known| asked.epoch.cmp(&known)) {
         Some(Ordering::Equal) => Ok(()),
@@ -133,7 +140,7 @@ impl Ownership {
     /// The keyspace with this id. If the map has none, a newer map is fetched.
     pub fn keyspace<'a>(&self, map: &'a ClusterMap, id: KeyspaceId) -> Result<&'a Keyspace, PeerRefusal> {
         if map.has_dropped(id) {
-            return Err(PeerRefusal::stale_layout(format!("keyspace {id} was dropped")));
+            return Err(dropped(id));
         }
         map.keyspace_by_id(id).ok_or_else(|| {
             self.maps.suspect_stale();

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Consensus;
-use super::acceptor::Acceptor;
 use super::queues::{Added, Claim, KeyOrder, News, Queued, Report, Waiter};
+use super::room::with_reason;
 use crate::lua;
 use crate::machine::Machine as _;
 use crate::node::hinted::Hints;
@@ -38,6 +38,7 @@ use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::ids::{LogId, NodeId, Nodes};
 use crate::types::limits::{TIMEOUT_DEFAULT, TOP_ROWS};
+use crate::types::policy::first_name;
 use crate::types::time::{ClockReading, Mono, WallMs, WallRange};
 use crate::version::cas::annex::Annex;
 use crate::version::cas::command::Command;
@@ -58,12 +59,8 @@ impl Consensus {
         command: Command,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
-        // The records of transactions may use the reserve of a full disk.
-        if let Some(write) = command.write()
-            && !route.keyspace.is_ledger()
-            && let Some(bytes) = write.mutation.room()
-        {
-            self.acceptor.committer.check_room(bytes).map_err(Failure::early)?;
+        if let Some(write) = command.write() {
+            self.check_room(route, &write.mutation)?;
         }
         let (reply, answer) = oneshot::channel();
         let waiter = Waiter { reply, trace: Trace::current() };
@@ -79,15 +76,6 @@ impl Consensus {
             Added::Nothing => {}
         }
         answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into())).in_doubt()))
-    }
-
-    /// The full home replicas of a key, if this node knows that they leave no majority for a value.
-    pub fn full_replicas(&self, route: &Route) -> Option<Nodes> {
-        let Acceptor { committer, clock, .. } = &*self.acceptor;
-        let is_full = committer.disks().is_full() && committer.check_room(0).is_err();
-        let reachable = route.homes.iter().copied().filter(|node| self.is_reachable(*node));
-        let majority = route.replicas.owners.quorum.usual().w;
-        committer.disks().in_the_way(reachable, is_full.then_some(self.me), majority, || clock.mono())
     }
 }
 
@@ -207,9 +195,15 @@ impl RunningKey {
             return Some(self.event_of(report));
         }
         let mut queues = self.claim.queues.lock();
-        if let Some(Queued { command, deadline, waiter }) =
+        while let Some(Queued { command, deadline, waiter }) =
             queues.take(self.claim.hash, || self.address.clone())
         {
+            // The write has begun under an older map than this driver (invariant 2 of `src/ring/kept.rs`).
+            if self.route.keyspace.is_kept() && command.write().is_some() {
+                let name = first_name(&self.route.keyspace.name).to_owned();
+                let _ = waiter.reply.send(Err(Failure::early(Cause::UnknownKeyspace(name))));
+                continue;
+            }
             self.commands += 1;
             self.waiters.insert(CommandId(self.commands), waiter);
             return Some(Event::Submit(CommandId(self.commands), command, deadline));
@@ -301,8 +295,9 @@ impl RunningKey {
             self.route = newer;
         }
         self.report = PollReport::default();
-        let full =
-            if self.route.keyspace.is_ledger() { None } else { self.consensus.full_replicas(&self.route) };
+        // Some records of the ledger and of the volumes may use the reserve of a full disk.
+        let is_bookkeeping = self.route.keyspace.is_ledger() || self.route.keyspace.is_volume();
+        let full = if is_bookkeeping { None } else { self.consensus.full_replicas(&self.route) };
         let has_room = full.is_none();
         if !self.machine.is_retreating() {
             self.full = full.unwrap_or_default();
@@ -324,7 +319,7 @@ impl RunningKey {
             .with_minter(|minter| minter.clock().last().next())
             .max(Stamp::at(wall.believed));
         // No record of the ledger expires by a wall clock (rule 6 of `src/quorum/transaction/mod.rs`).
-        let wall = if self.route.keyspace.is_internal() { WallRange::exact(WallMs(0)) } else { wall };
+        let wall = if is_bookkeeping { WallRange::exact(WallMs(0)) } else { wall };
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
         let quick = self.consensus.may_vote_quickly(&self.route).then_some(*me);
@@ -492,6 +487,6 @@ impl RunningKey {
         failure.silent = self.route.homes.iter().copied().filter(|node| !agreed.contains(node)).collect();
         let mut reasons = Refusals::default();
         refusals.iter().for_each(|(node, why)| reasons.add(*node, why));
-        reasons.explain(failure, &self.route.map)
+        reasons.explain(with_reason(&self.route, failure), &self.route.map)
     }
 }

@@ -31,6 +31,7 @@ pub mod driver;
 pub mod fence;
 pub mod holds;
 pub mod queues;
+mod room;
 pub mod unfiled;
 
 use std::collections::BTreeMap;

@@ -17,6 +17,8 @@ use futures_util::future::try_join_all;
 use super::History;
 use super::pages::outdated_map;
 use super::reading::log_in;
+use crate::node::requests::Coordinator;
+use crate::node::store::disks::full_disks;
 use crate::quorum::query::Shortfall;
 use crate::quorum::transaction::finisher::Goal;
 use crate::replica::index::ListEntries;
@@ -71,7 +73,7 @@ impl History {
                     }
                     // A try with very little time would hide the cause behind a timeout.
                     Err(failure) if self.time_left(deadline) <= 2 * RETRY_PAUSE => {
-                        return Err(Failure { applied: Applied::No, ..failure });
+                        return Err(self.blaming_full_disks(&map, failure));
                     }
                     Err(_) => {
                         tokio::time::sleep(RETRY_PAUSE).await;
@@ -82,6 +84,18 @@ impl History {
             break shard.map_or_else(|| log.all_shards().collect(), |shard| vec![shard]);
         };
         try_join_all(shards.into_iter().map(|shard| self.end_of(id, shard, deadline))).await
+    }
+
+    /// A filer does not say why it can't file. If disks are full, trying again won't help, and the caller must know that.
+    fn blaming_full_disks(&self, map: &ClusterMap, failure: Failure) -> Failure {
+        let Coordinator { me, committer, clock, .. } = &*self.coordinator;
+        let mut full = committer.disks().refusing(clock.mono());
+        full.extend(committer.disks().is_full().then_some(*me));
+        if full.is_empty() {
+            return Failure { applied: Applied::No, ..failure };
+        }
+        let text = format!("{}, and a disk is full", failure.problem());
+        Failure::with_text(full_disks(map, &full), text)
     }
 
     /// Fails while too few replicas have built the hidden index. It lists only one page and files nothing, so writes can't delay it.

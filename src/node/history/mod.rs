@@ -4,6 +4,7 @@
 //! - [`reports`] brings keys to the filer of their shard, by [`orders`] if that is on this node.
 //! - [`filers`] runs the filers, which read and trim [`outboxes`].
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
+//! - [`erasing`] deletes the pages of discarded logs.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
 //! - [`restore_start`] begins a restore, and [`restores`] carries it out. [`clock_steps`] notes the jumps of the time for them.
@@ -11,6 +12,7 @@
 pub mod clock_steps;
 pub mod drain;
 pub mod enabling;
+pub mod erasing;
 pub mod filers;
 pub mod lingering;
 pub mod orders;
@@ -69,6 +71,7 @@ impl History {
         tasks.spawn("history lingering", self.clone().find_lingering());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
+        tasks.spawn("history erasing", self.clone().erase_logs());
         tasks.spawn("history clock steps", self.clone().note_clock_steps(admitted.clone()));
         tasks.spawn("history restores", self.clone().run_restores());
     }

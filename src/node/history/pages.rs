@@ -20,7 +20,8 @@ use crate::version::cas::command::{CasWrite, Command, Mutation, Precondition};
 use crate::version::cas::receipts::Outcome;
 
 pub fn no_longer_kept() -> Failure {
-    let text = "the history no longer has these changes, because they are older than its window";
+    let text =
+        "the history no longer has these changes, because they are older than its window or were discarded";
     Failure::with_text(Cause::FeedGap(text.into()), text)
 }
 
@@ -118,6 +119,20 @@ impl History {
         };
         let decision = self.consensus.run(&route, &key, Command::Write(write), deadline).await?;
         Ok(matches!(decision.result.outcome, Ok(Outcome::Applied { .. })))
+    }
+
+    pub(super) async fn delete_page(
+        &self,
+        log: LogId,
+        shard: Shard,
+        id: PageId,
+        deadline: Mono,
+    ) -> Result<(), Failure> {
+        let key = key_of(log, shard, id);
+        let route = self.route_in(id.volume, &key).await?;
+        let attempt = self.consensus.new_attempt(deadline);
+        let write = CasWrite { mutation: Mutation::Delete, condition: None, ttl_ms: None, attempt };
+        self.consensus.run(&route, &key, Command::Write(write), deadline).await.map(drop)
     }
 
     async fn route_in(&self, volume: VolumeNumber, key: &Key) -> Result<Route, Failure> {

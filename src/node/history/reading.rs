@@ -31,7 +31,8 @@ fn beyond_the_end() -> Failure {
 
 /// The log as `map` has it. It must have the shard.
 pub(super) fn log_in(map: &ClusterMap, id: LogId, shard: Option<Shard>) -> Result<&Log, Failure> {
-    let log = map.modes.histories.logs.get(&id).ok_or_else(no_longer_kept)?;
+    let log =
+        map.modes.histories.logs.get(&id).filter(|log| !log.is_discarded()).ok_or_else(no_longer_kept)?;
     match shard {
         Some(Shard(number)) if number >= log.shards => {
             let problem = format!("is {number}, but the history has {} shards, counted from 0", log.shards);
@@ -135,7 +136,7 @@ impl History {
                     if !has_moved && from != LogPosition::start_of(start) {
                         self.check_end(id, shard, from, deadline).await?;
                     }
-                    return Ok(HistoryPage { is_at_end: true, is_closed: log.is_closed(), ..answer.page });
+                    return Ok(HistoryPage { is_at_end: true, is_closed: log.has_ended(), ..answer.page });
                 }
                 // The next call meets the failure again, if it lasts.
                 Err(_) if has_moved => return Ok(answer.page),

@@ -188,7 +188,8 @@ impl Run<'_> {
     ) -> Result<(RangeInclusive<PartitionId>, ScanPage), Failure> {
         let source = self.map.modes.histories.logs.get(&part.log).ok_or_else(outdated_map)?.keyspace;
         let request = ScanRequest {
-            keyspace: part.source.clone(),
+            // It differs from the name in `part` once the source is dropped.
+            keyspace: self.map.keyspace_by_id(source).ok_or_else(outdated_map)?.name.clone(),
             partition_key: None,
             prefix: Bytes::new(),
             start: None,

@@ -12,6 +12,7 @@ use super::History;
 use crate::history::rotation::{self, Due, Stopwatch};
 use crate::node::consensus::Consensus;
 use crate::node::host::log_pace::LogPace;
+use crate::ring::histories::LogState;
 use crate::ring::layout::ClusterMap;
 use crate::ring::volumes::{Filed, Upkeep};
 use crate::types::error::{Cause, Failure};
@@ -61,8 +62,18 @@ impl History {
     async fn keep_up_volumes(&self, seen: &ClusterMap, due: Due, elapsed: Duration) -> Result<(), Failure> {
         let Consensus { maps, links, .. } = &*self.consensus;
         let step = match due {
-            Due::Seal(number) => self.filed_up_to(seen, number).await.map(|_| Upkeep::Seal(number))?,
-            Due::Drop(number) => Upkeep::DropOldest(self.filed_up_to(seen, number).await?),
+            Due::Seal(number) => {
+                let quiet = self.quiet_time(seen, number).await?;
+                Upkeep::Seal(number, rotation::age_at_seal(&seen.modes.histories, number, elapsed, quiet))
+            }
+            Due::Drop(number) => {
+                let mut filed = self.filed_up_to(seen, number).await?;
+                // A volume is dropped only when its changes are a window old. A later time comes from a wrong clock.
+                let now = self.coordinator.clock.wall_range().latest;
+                let latest = WallMs(now.0.saturating_sub(millis(seen.modes.histories.window())));
+                filed.values_mut().for_each(|(_, wall)| *wall = latest.min(*wall));
+                Upkeep::DropOldest(filed)
+            }
             Due::Add => Upkeep::Add(self.coordinator.clock.wall()),
             Due::NoteAges => Upkeep::NoteAges,
         };
@@ -77,12 +88,27 @@ impl History {
         Box::pin(maps.change(links, next)).await
     }
 
+    /// How long ago the last change in a volume was made, by the wall clocks. Fails while an open shard has not sealed it.
+    async fn quiet_time(&self, map: &ClusterMap, volume: VolumeNumber) -> Result<Duration, Failure> {
+        let clock = &self.coordinator.clock;
+        let filed = self.filed_up_to(map, volume).await?;
+        let mut last = filed.into_values().map(|(_, wall)| wall).max().unwrap_or_default();
+        for (id, log) in &map.modes.histories.logs {
+            let LogState::Closed { last_volume } = log.state else { continue };
+            if (log.first_volume..=last_volume).contains(&volume) && !log.is_discarded() {
+                for shard in log.all_shards() {
+                    let page = self.last_page(*id, shard, clock.mono() + TIMEOUT_DEFAULT).await?;
+                    last = page.map_or(last, |(_, page)| page.greatest_wall.max(last));
+                }
+            }
+        }
+        Ok(Duration::from_millis(clock.wall_range().earliest.0.saturating_sub(last.0)))
+    }
+
     /// Reads the first page behind a volume in each open shard. Fails if one is not written yet.
     async fn filed_up_to(&self, map: &ClusterMap, volume: VolumeNumber) -> Result<Filed, Failure> {
         let histories = &map.modes.histories;
         let clock = &self.coordinator.clock;
-        // A volume is dropped only when these pages are a window old. A later time in one comes from a wrong clock.
-        let latest = WallMs(clock.wall_range().latest.0.saturating_sub(millis(histories.window())));
         let behind = PageId::first_of(volume.next());
         let mut filed = Filed::new();
         for (id, log) in histories.open_logs() {
@@ -97,7 +123,7 @@ impl History {
                 };
                 let (stamp, wall) = filed.entry(id).or_default();
                 *stamp = page.greatest_stamp.max(*stamp);
-                *wall = page.greatest_wall.min(latest).max(*wall);
+                *wall = page.greatest_wall.max(*wall);
             }
         }
         Ok(filed)

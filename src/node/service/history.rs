@@ -4,13 +4,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use super::clients::{NodeService, serve};
-use crate::api::guard::{AsAdmin, AsMonitor};
-use crate::api::history::{FoundLog, HistoriesView, HistoryPage, HistoryRead, LogView, Start};
+use crate::api::guard::{AsAdmin, AsMonitor, Entry};
+use crate::api::history::{Discard, FoundLog, HistoriesView, HistoryPage, HistoryRead, LogView, Start};
 use crate::api::valid::Valid;
 use crate::api::{ChangeKeyspaceError, HistoryHandler};
 use crate::net::transport::BoxFuture;
 use crate::ring::histories::Log;
 use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
+use crate::ring::layout::{ClusterMap, KeyspaceError};
 use crate::security::login::Caller;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::LogId;
@@ -51,7 +52,30 @@ impl NodeService {
         serve(tracked, [entry], admitted, pin!(work(node.clock.mono() + timeout))).await.result
     }
 
-    /// If the change would close a log, this files what is left of it. A failure does not stop the change, which may be meant to
+    /// Has the next map decided, and returns the version of a map with that change.
+    async fn change_histories(
+        &self,
+        entry: Entry,
+        next: impl Fn(&ClusterMap) -> Result<Option<ClusterMap>, Failure> + Send + Sync,
+    ) -> Result<u64, ChangeKeyspaceError> {
+        let node = &self.coordinator;
+        let changed = match node.admission.admit(0) {
+            Ok(_admitted) => {
+                // An older map may seem to have the change, although it was undone since.
+                self.maps.newest(&node.links).await;
+                self.maps.change(&node.links, |map, _| next(map)).await
+            }
+            Err(failure) => Err(failure),
+        };
+        entry.finish(&changed);
+        match changed {
+            Ok(()) => Ok(self.maps.current().version.0),
+            Err(Failure { cause: Cause::Invalid(invalid), .. }) => Err(ChangeKeyspaceError::Invalid(invalid)),
+            Err(failure) => Err(ChangeKeyspaceError::Failed(failure)),
+        }
+    }
+
+    /// If the change would end a log, this files what is left of it. A failure does not stop the change, which may be meant to
     /// relieve a full disk.
     pub(super) async fn drain_before(&self, change: &KeyspaceChange) {
         let map = self.maps.current();
@@ -59,7 +83,7 @@ impl NodeService {
         let Some(keyspace) = map.keyspace(name).map(|known| known.id) else { return };
         let Some((log, _)) = map.modes.histories.open_log(keyspace) else { return };
         let closes = match Edit::new(change.clone(), None).next(&map) {
-            Ok(Next::Propose(next, _)) => next.modes.histories.open_log(keyspace).is_none(),
+            Ok(Next::Propose(next, _)) => next.modes.histories.logs.get(&log).is_none_or(Log::has_ended),
             Ok(Next::Done(..)) | Err(_) => false,
         };
         let deadline = self.coordinator.clock.mono() + LAST_DRAIN_WITHIN;
@@ -150,24 +174,18 @@ impl HistoryHandler for NodeService {
 
     fn keep_history(&self, by: AsAdmin, window: Duration) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>> {
         let entry = by.begin(None, Some(format!("window_ms={}", millis(window))));
-        Box::pin(async move {
-            let node = &self.coordinator;
-            let changed: Result<(), Failure> = match node.admission.admit(0) {
-                Ok(_admitted) => {
-                    // An older map may show this very window, although it has been changed since.
-                    self.maps.newest(&node.links).await;
-                    self.maps.change(&node.links, |map, _| Ok(map.with_history_window(window)?)).await
-                }
-                Err(failure) => Err(failure),
-            };
-            entry.finish(&changed);
-            match changed {
-                Ok(()) => Ok(self.maps.current().version.0),
-                Err(Failure { cause: Cause::Invalid(invalid), .. }) => {
-                    Err(ChangeKeyspaceError::Invalid(invalid))
-                }
-                Err(failure) => Err(ChangeKeyspaceError::Failed(failure)),
-            }
-        })
+        Box::pin(self.change_histories(entry, move |map| Ok(map.with_history_window(window)?)))
+    }
+
+    fn discard_history(&self, by: AsAdmin, wish: Discard) -> BoxFuture<'_, Result<u64, ChangeKeyspaceError>> {
+        let detail = format!("only_ended={} end_restores={}", wish.only_ended, wish.ends_restores);
+        let entry = by.begin(Some(&wish.keyspace), Some(detail));
+        let now = self.coordinator.clock.wall();
+        Box::pin(self.change_histories(entry, move |map| {
+            map.with_discard(&wish, now).map_err(|error| match error {
+                KeyspaceError::Invalid(invalid) => invalid.into(),
+                other => Failure::with_text(Cause::Unavailable, other.to_string()),
+            })
+        }))
     }
 }

@@ -26,7 +26,7 @@ impl NodeService {
             return Ok(FoundLog { id, log, map });
         }
         // Another node may just have switched the history on.
-        if meant_log(&map, keyspace).is_none_or(|(_, log)| log.is_closed()) {
+        if meant_log(&map, keyspace).is_none_or(|(_, log)| log.has_ended()) {
             map = self.maps.newest(&self.coordinator.links).await;
         }
         if let Some((id, log)) = meant_log(&map, keyspace) {

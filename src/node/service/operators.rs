@@ -493,7 +493,8 @@ impl ClusterHandler for NodeService {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
-            let mut edit = Edit::new(change.clone(), if_version);
+            let mut edit =
+                Edit::new(change.clone(), if_version).at(self.coordinator.clock.wall_range().latest);
             let links = &self.coordinator.links;
             let by_own_map = edit.next(&self.maps.current());
             match by_own_map {

@@ -2,7 +2,7 @@
 //!
 //! A node with a full disk keeps running. It answers reads, and accepts deletes and everything else that
 //! frees space. It accepts no values, whether they come from clients, as copies, as hints or as repairs. The
-//! exceptions are a copy that a read needs and the record of a transaction, which `reserve.rs` bounds.
+//! exceptions are in `reserve.rs`, which bounds them.
 //!
 //! A write that full replicas refuse may stay on the others, where reads meet it. So a coordinator that has been refused once
 //! sends no further value that can't find its quorum, until the full replicas say that they have room.

@@ -70,7 +70,7 @@ mod queues;
 mod readers;
 pub mod reads;
 pub mod requests;
-mod reserve;
+pub mod reserve;
 #[cfg(test)]
 pub mod samples;
 pub mod shard;

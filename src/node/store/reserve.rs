@@ -1,7 +1,8 @@
-//! Bounds what reads and transactions store on a full disk.
+//! Bounds what reads, transactions and histories store on a full disk.
 //!
 //! A read may have to store a version on a replica before it can answer, and even a transaction that only deletes needs a record
-//! in the ledger. Both may use a share of the disk's reserve (`src/storage/space.rs`).
+//! in the ledger. A history must seal a volume before it can drop it, and keeps the value that a delete removes. Each may use a share
+//! of the disk's reserve (`src/storage/space.rs`).
 //!
 //! The shares count bytes, and don't look at the free space. So they also work when another program has taken the reserve, for as
 //! long as the commit log has room.
@@ -12,15 +13,22 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::types::disk::DiskSpace;
-use crate::types::limits::{DISK_RESERVE_BYTES, RESERVE_PART_FOR_LEDGER, RESERVE_PART_FOR_READS};
+use crate::types::limits::{
+    DISK_RESERVE_BYTES, RESERVE_PART_FOR_LEDGER, RESERVE_PART_FOR_OLD_VALUES, RESERVE_PART_FOR_READS,
+    RESERVE_PART_FOR_SEALS,
+};
 
 /// What a record needs the reserve for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Share {
+pub enum Share {
     /// It has no new write, but spreads one that another replica has.
     Reads,
     /// It opens or decides a transaction.
     Ledger,
+    /// It moves a value into its outbox.
+    OldValues,
+    /// It is a page of a history without changes.
+    Seals,
 }
 
 /// The bytes that each share has taken since the disk got full.
@@ -28,6 +36,8 @@ pub(super) enum Share {
 pub(super) struct Reserve {
     reads: AtomicU64,
     ledger: AtomicU64,
+    old_values: AtomicU64,
+    seals: AtomicU64,
 }
 
 impl Reserve {
@@ -35,6 +45,8 @@ impl Reserve {
         match share {
             Share::Reads => &self.reads,
             Share::Ledger => &self.ledger,
+            Share::OldValues => &self.old_values,
+            Share::Seals => &self.seals,
         }
     }
 
@@ -43,6 +55,8 @@ impl Reserve {
         let part = match share {
             Share::Reads => RESERVE_PART_FOR_READS,
             Share::Ledger => RESERVE_PART_FOR_LEDGER,
+            Share::OldValues => RESERVE_PART_FOR_OLD_VALUES,
+            Share::Seals => RESERVE_PART_FOR_SEALS,
         };
         self.taken(share).load(Ordering::Relaxed) < disk.map_or(DISK_RESERVE_BYTES, DiskSpace::reserve) / part
     }
@@ -54,8 +68,10 @@ impl Reserve {
 
     /// Must be called while the disk has room, which shows that its reserve is free.
     pub fn renew(&self) {
-        self.reads.store(0, Ordering::Relaxed);
-        self.ledger.store(0, Ordering::Relaxed);
+        let Reserve { reads, ledger, old_values, seals } = self;
+        for taken in [reads, ledger, old_values, seals] {
+            taken.store(0, Ordering::Relaxed);
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use super::job::{Job, Vote, copy_cause};
 use super::prepared::Prepared;
 use super::reserve::Share;
 use super::writer::{Writer, load_cause};
+use crate::history::page::Page;
 use crate::quorum::cas::messages::Response;
 use crate::replica::fetch::fetch_for_get;
 use crate::replica::hold_list::Pointer;
@@ -52,6 +53,11 @@ impl Committer {
     /// Fails as [`Cause::DiskFull`] if this node would refuse a value of this size.
     pub fn check_room(&self, bytes: usize) -> Result<(), Cause> {
         self.writer().check_room(bytes)
+    }
+
+    /// The same if that share of the reserve is used up.
+    pub fn check_reserve(&self, share: Share) -> Result<(), Cause> {
+        self.writer().check_reserve(share)
     }
 
     /// Returns when all earlier votes are on the disk, with a bound of all ballots that this node has seen.
@@ -147,17 +153,23 @@ impl Writer {
             load_cause(&error)
         })?;
         let old = old.as_ref().map(|old| &*old.record);
+        let stored = old.map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
         let grows = version.register.bytes() > old.map_or(0, Record::payload_bytes);
+        // The release of a hold can't be refused, because its transaction is decided.
+        let keeps_old_value = stored.is_some_and(|stored| {
+            version.register.outbox_bytes() > stored.register.outbox_bytes() && stored.register.hold.is_none()
+        });
         let mut share = None;
-        if grows && let Err(full) = self.check_room(bytes.len()) {
-            share = self.share_for(storage_key, version);
+        if (grows || keeps_old_value)
+            && let Err(full) = self.check_room(bytes.len())
+        {
+            share = if grows { self.share_for(storage_key, version) } else { Some(Share::OldValues) };
             self.check_reserve(share.ok_or(full)?)?;
             // The check has not counted the other votes of the batch, so this one must be tried alone.
             if is_in_company {
                 return Err(self.disk_full());
             }
         }
-        let stored = old.map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
         let record = Record::Cas(version.clone());
         let before = old.map(Record::digest);
         let change = Change { before, after: Some(record.digest()), dead_since: record.dead_since() };
@@ -192,6 +204,11 @@ impl Writer {
             return Some(Share::Reads);
         }
         let (_, keyspace) = schema::split_range(storage_key)?;
-        self.map.borrow().keyspace_by_id(keyspace)?.is_ledger().then_some(Share::Ledger)
+        let map = self.map.borrow();
+        let keyspace = map.keyspace_by_id(keyspace)?;
+        if keyspace.is_ledger() {
+            return Some(Share::Ledger);
+        }
+        (keyspace.is_volume() && Page::is_bare(version.register.value()?)).then_some(Share::Seals)
     }
 }

@@ -280,7 +280,7 @@ impl Proposer {
             .with_interpreter(self.interpreter)
             .for_older_releases(self.has_older_releases);
         let mut first_deferred = self.batch.len();
-        let must_fit = self.is_retreating() || !plan.has_room;
+        let is_retreating = self.is_retreating();
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {
             for (at, pending) in
                 self.batch.iter_mut().enumerate().filter(|(_, pending)| pending.pass() == pass)
@@ -289,7 +289,9 @@ impl Proposer {
                     first_deferred = at;
                     break;
                 }
-                let result = if must_fit {
+                let result = if is_retreating {
+                    draft.run_in_retreat(&pending.command, pending.sent_in)
+                } else if !plan.has_room {
                     draft.run_in_place(&pending.command, pending.sent_in)
                 } else {
                     Some(draft.run(&pending.command, pending.sent_in))

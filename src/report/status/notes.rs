@@ -63,6 +63,12 @@ fn level_line(status: &proto::StatusResponse) -> String {
 }
 
 fn closed_line(status: &proto::StatusResponse, name: &str) -> String {
+    let mut failed = status.histories.iter().flat_map(|all| &all.failed_restores);
+    if let Some(proto::FailedRestore { problem, .. }) = failed.find(|of| of.keyspace == name) {
+        let line =
+            format!("the restore of keyspace {name} has failed, because {problem}; drop the closed keyspace");
+        return printable(&line) + "\n";
+    }
     let is_from_history = status.histories.iter().flat_map(|all| &all.restoring).any(|target| target == name);
     let advice = match is_from_history {
         true => "`quoral history restore` shows its progress",

@@ -17,7 +17,7 @@ use super::tables::Owners;
 pub struct OwnersVersion {
     /// The epoch of the partition: the map version in which other nodes last began to count for requests.
     pub epoch: MapVersion,
-    /// The map version in which a node last became an owner, or began to copy.
+    /// The map version in which a node last became an owner, or began to copy. The drop of a kept keyspace counts too.
     pub last_added: MapVersion,
 }
 
@@ -31,6 +31,16 @@ impl OwnersVersion {
 impl ClusterMap {
     /// The version of the owners of a partition. `None` if the map has no such partition or keyspace.
     pub fn owners_version(&self, keyspace: &Keyspace, partition: PartitionId) -> Option<OwnersVersion> {
+        let version = self.assignment_version(keyspace, partition)?;
+        Some(OwnersVersion { last_added: version.last_added.max(self.usable_since(keyspace)), ..version })
+    }
+
+    /// The same without regard to a drop. A node's copy of a partition knows only this one.
+    pub(super) fn assignment_version(
+        &self,
+        keyspace: &Keyspace,
+        partition: PartitionId,
+    ) -> Option<OwnersVersion> {
         let at = usize::from(partition.0);
         match &self.layout.owners {
             // Until the first change, all partitions have the version of the layout.

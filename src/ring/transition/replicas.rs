@@ -123,7 +123,7 @@ impl ClusterMap {
         let keyspace = self.keyspace_by_id(tree.keyspace)?;
         let assignment = self.layout.owners.assignment(keyspace, tree.partition)?;
         let nodes = assignment.nodes().map(|node| self.id_of(node)).collect();
-        let version = self.owners_version(keyspace, tree.partition)?;
+        let version = self.assignment_version(keyspace, tree.partition)?;
         (!assignment.is_joint()).then_some(PurgeVoters { nodes, version })
     }
 

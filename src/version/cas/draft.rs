@@ -178,11 +178,28 @@ impl Draft {
 
     /// Like [`Draft::run`], but a command that would need more room on the disks changes nothing, and has no result.
     pub fn run_in_place(&mut self, command: &Command, sent_in: Option<Serial>) -> Option<CommandResult> {
+        self.run_if(command, sent_in, |before, after| after.bytes() <= before.bytes())
+    }
+
+    /// The same after replicas have refused a version. Their reserve may have no room for the old value of a delete either.
+    pub fn run_in_retreat(&mut self, command: &Command, sent_in: Option<Serial>) -> Option<CommandResult> {
+        self.run_if(command, sent_in, |before, after| {
+            let keeps_old_value = command.write().is_some() && after.outbox_bytes() > before.outbox_bytes();
+            after.bytes() <= before.bytes() && !keeps_old_value
+        })
+    }
+
+    fn run_if(
+        &mut self,
+        command: &Command,
+        sent_in: Option<Serial>,
+        fits: impl FnOnce(&Register, &Register) -> bool,
+    ) -> Option<CommandResult> {
         let register = self.register.clone();
         let receipts = self.receipts.clone();
         let was_changed = self.is_changed;
         let result = self.run(command, sent_in);
-        if self.register.bytes() <= register.bytes() {
+        if fits(&register, &self.register) {
             return Some(result);
         }
         self.register = register;

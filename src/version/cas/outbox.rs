@@ -5,7 +5,7 @@
 //! Invariants:
 //! 1. An outbox is never empty, and the stamps of its entries grow.
 //! 2. An entry has only the old image. The new one is the old image of the next entry, or the register itself. So a value is
-//!    stored once, and a delete or a release needs no room on a disk.
+//!    stored once, and neither a delete nor a release makes a record larger. But a delete frees no space until it is filed.
 //! 3. An outbox belongs to one log, and its entries never pass into another.
 
 use bytes::Bytes;

@@ -167,8 +167,12 @@ impl Register {
     /// The length of the value, plus those in the hold and the outbox. So a release never needs more room on a disk.
     pub fn bytes(&self) -> usize {
         let change = self.hold.as_ref().and_then(|hold| hold.change.as_ref());
-        let unfiled = self.outbox.as_deref().map_or(0, Outbox::bytes);
-        self.payload.bytes() + change.map_or(0, |change| change.payload.bytes()) + unfiled
+        self.payload.bytes() + change.map_or(0, |change| change.payload.bytes()) + self.outbox_bytes()
+    }
+
+    /// The length of the old values that wait for the history.
+    pub fn outbox_bytes(&self) -> usize {
+        self.outbox.as_deref().map_or(0, Outbox::bytes)
     }
 }
 

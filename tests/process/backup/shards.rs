@@ -93,6 +93,13 @@ impl Histories for Proxy {
         Err(Status::unimplemented("no backup calls this"))
     }
 
+    async fn discard_history(
+        &self,
+        _: Request<proto::DiscardHistoryRequest>,
+    ) -> Answer<proto::DiscardHistoryResponse> {
+        Err(Status::unimplemented("no backup calls this"))
+    }
+
     async fn keep_history(
         &self,
         _: Request<proto::KeepHistoryRequest>,

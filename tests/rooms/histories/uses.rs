@@ -230,6 +230,7 @@ fn busy_map() -> ClusterMap {
         update("t", end(positions(1))),
         update("t", begin(StreamView::OldImage, positions(2))),
         create("gone", Some(wanted(true))),
+        update("gone", wanted(false)),
         KeyspaceChange::Drop("gone".into()),
     ];
     changes.into_iter().fold(cluster(3), |map, change| changed(&map, change))

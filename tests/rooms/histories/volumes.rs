@@ -93,7 +93,7 @@ impl World {
                 Some(Due::NoteAges) => Upkeep::NoteAges,
                 Some(Due::Seal(number)) => {
                     self.sealed.insert(*number, self.now);
-                    Upkeep::Seal(*number)
+                    Upkeep::Seal(*number, Duration::ZERO)
                 }
                 Some(Due::Drop(number)) => {
                     let age = self.now - self.sealed.remove(number).expect("only a sealed volume is dropped");
@@ -206,7 +206,7 @@ fn a_drop_moves_the_beginning_of_the_window_above_all_that_it_loses() {
     let map = with_log(3);
     let (stamp, wall) = (Stamp::at(WallMs(NOW.0 + 9)), WallMs(NOW.0 + 5));
     let filed = Filed::from([(LogId(map.version.0), (stamp, wall))]);
-    let steps = [Upkeep::Add(NOW), Upkeep::Seal(VolumeNumber(1)), Upkeep::DropOldest(filed)];
+    let steps = [Upkeep::Add(NOW), Upkeep::Seal(VolumeNumber(1), Duration::ZERO), Upkeep::DropOldest(filed)];
     let map = steps.into_iter().fold(map, |map, step| after(&map, step));
     assert_eq!(log(&map, "a").state, LogState::Open { since: stamp, wall });
     assert_eq!(map.modes.histories.start_of(log(&map, "a")).volume, VolumeNumber(2));
@@ -218,7 +218,7 @@ fn upkeep_does_not_make_a_plan_out_of_date_but_any_other_change_does() {
     let stage = ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2));
     let staged = with_log(3).edited(&stage, None).expect("allowed").expect("it is new");
     let plan = Some(staged.version);
-    let later = after(&after(&staged, Upkeep::Add(NOW)), Upkeep::Seal(VolumeNumber(1)));
+    let later = after(&after(&staged, Upkeep::Add(NOW)), Upkeep::Seal(VolumeNumber(1), Duration::ZERO));
     assert!(matches!(later.edited(&ClusterEdit::Commit(1), plan), Ok(Some(_))));
     let drop_a = |map: &ClusterMap| Edit::new(KeyspaceChange::Drop("a".into()), plan).next(map);
     assert!(matches!(drop_a(&later), Ok(Next::Propose(..))));
@@ -256,7 +256,7 @@ fn volumes_have_the_replicas_of_their_keyspaces() {
     let shrinking = committed(&map, vec![replicas(&map, "default", 2), replicas(&map, "a", 2), leave]);
     assert_eq!(planned(&shrinking), Some(2), "a volume keeps no node from leaving");
 
-    let rotated = after(&after(&shrinking, Upkeep::Add(NOW)), Upkeep::Seal(VolumeNumber(1)));
+    let rotated = after(&after(&shrinking, Upkeep::Add(NOW)), Upkeep::Seal(VolumeNumber(1), Duration::ZERO));
     assert_eq!((replicas_of_newest(&rotated), rotated.volume_lacks_replicas()), (2, false));
     let aborted = rotated.edited(&ClusterEdit::Abort, None).expect("allowed").expect("a change");
     assert!(aborted.volume_lacks_replicas());
@@ -270,7 +270,11 @@ fn volumes_come_and_go_while_a_node_is_replaced() {
     let copying =
         committed(&changed(&cluster(3), create("a", None)), vec![StagedChange::Add(newcomer), replace]);
     for change in [update("a", wanted(true)), create("b", Some(wanted(true)))] {
-        let steps = [Upkeep::Add(NOW), Upkeep::Seal(VolumeNumber(1)), Upkeep::DropOldest(Filed::new())];
+        let steps = [
+            Upkeep::Add(NOW),
+            Upkeep::Seal(VolumeNumber(1), Duration::ZERO),
+            Upkeep::DropOldest(Filed::new()),
+        ];
         let map = steps.into_iter().fold(changed(&copying, change), |map, step| after(&map, step));
         assert_eq!(replicas_of_newest(&map), 3);
         assert_eq!((&map.plans, map.layout.version), (&copying.plans, copying.layout.version));
@@ -289,4 +293,19 @@ fn no_volume_with_too_few_replicas_is_made_while_a_cluster_grows() {
     let growing = grown(&changed(&cluster(1), create("a", None)));
     assert!(refusal(&growing, update("a", wanted(true))).contains("when the change of the ring has ended"));
     assert!(!rotation::due(&grown(&with_log(1)), 24 * HOUR).contains(&Due::Add));
+}
+
+#[test]
+fn a_shorter_window_counts_from_the_last_change_and_a_wrong_clock_shortens_no_usual_one() {
+    const FIRST: VolumeNumber = VolumeNumber(1);
+    let map = with_log(3);
+    let year = 9_000 * HOUR;
+    assert_eq!(rotation::age_at_seal(&map.modes.histories, FIRST, 6 * HOUR, year), Duration::ZERO);
+
+    let short = map.with_history_window(HOUR).expect("allowed").expect("a change");
+    let added = short.after_upkeep(&Upkeep::Add(NOW), 3 * HOUR).expect("allowed");
+    let age = |quiet| rotation::age_at_seal(&added.modes.histories, FIRST, Duration::ZERO, quiet);
+    assert_eq!([HOUR / 2, year].map(age), [HOUR / 2, 3 * HOUR - HOUR / 4]);
+    let due = |quiet| rotation::due(&after(&added, Upkeep::Seal(FIRST, age(quiet))), Duration::ZERO);
+    assert_eq!([HOUR / 2, HOUR].map(due), [vec![], vec![Due::Drop(FIRST)]]);
 }

@@ -4,18 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoral::dynamodb::keys::KeySchema;
+use quoral::ring::access::Audited;
+use quoral::ring::discard::Discard;
 use quoral::ring::histories::{
     Histories, HistoryUpdate, Log, LogState, Stream, StreamEnd, StreamView, Volume,
 };
-use quoral::ring::keyspaces::KeyspaceChange;
+use quoral::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
-use quoral::ring::modes::ModesUpdate;
+use quoral::ring::modes::{IndexChange, ModesUpdate};
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
 use quoral::ring::volumes::Upkeep;
 use quoral::types::attribute::{KeyAttribute, ScalarType};
 use quoral::types::ids::{KeyspaceId, LogId, MapVersion};
+use quoral::types::index::Index;
 use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
@@ -67,6 +70,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         state: LogState::Closed { last_volume: VolumeNumber(2) },
         is_wanted: false,
         recovery: None,
+        fate: None,
         streams: vec![stream(11, StreamView::KeysOnly, Vec::new(), Some(Vec::new()))],
     };
     let enabling = Log {
@@ -78,6 +82,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         state: LogState::Enabling,
         is_wanted: true,
         recovery: None,
+        fate: None,
         streams: vec![
             stream(21, StreamView::NewImage, position(1, 5, 6), Some(position(2, 300, 7))),
             stream(22, StreamView::OldImage, position(2, 301, 8), None),
@@ -138,4 +143,28 @@ fn a_restore_has_these_bytes_in_each_stage() {
         let part = [1, 5, 2, 1, b'a', 16, 0xad, 2, 1, 1, 6, 7];
         assert_section(&map, 12, &[&head, &part, until_bytes, &[0xae, 2]]);
     }
+}
+
+#[test]
+fn a_kept_keyspace_and_a_discarded_log_have_these_bytes() {
+    let _guard = keep_out();
+    let map = ClusterMap { level: ReleaseLevel(15), ..map_with_log() };
+    let index =
+        Index { name: "i".into(), field: "f".into(), is_number: true, is_per_key: false, attributes: None };
+    let update = KeyspaceUpdate {
+        index: Some(IndexChange::Create(index)),
+        audit: Some(Audited::All),
+        ..Default::default()
+    };
+    let map =
+        changed(&changed(&map, KeyspaceChange::Update("a".into(), update)), KeyspaceChange::Drop("a".into()));
+    assert_eq!(map.keyspaces[1].name, "@dropped-2-a");
+    // One log with the id 2, and then: the fate, the map's version, the time, the volume, and whether the name was taken.
+    let head: &[u8] = &[1, 2, 0, 5, 0, 2, 0];
+    // No table, one index, and the audit.
+    assert_section(&map, 13, &[head, &[0], &[1, 1, b'i', 1, b'f', 1, 0], &[2]]);
+
+    let wish = Discard { keyspace: "a".into(), only_ended: false, ends_restores: false };
+    let discarded = map.with_discard(&wish, WallMs(9)).expect("allowed").expect("a change");
+    assert_section(&discarded, 13, &[&[1, 2, 2]]);
 }

@@ -17,26 +17,26 @@ use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
 
-const CREATED: WallMs = WallMs(1_000);
-const AT: WallMs = WallMs(2_000);
-const NOW: WallMs = WallMs(3_000);
+pub(super) const CREATED: WallMs = WallMs(1_000);
+pub(super) const AT: WallMs = WallMs(2_000);
+pub(super) const NOW: WallMs = WallMs(3_000);
 const VOLUME: VolumeNumber = VolumeNumber(1);
 const PARTITIONS: u32 = 16;
-const TABLE: &str = r#"{"id":"1","created_ms":1,"indexes":[],"is_protected":true,"capacity":{},"tags":{},"ttl_attribute":"until",
+pub(super) const TABLE: &str = r#"{"id":"1","created_ms":1,"indexes":[],"is_protected":true,"capacity":{},"tags":{},"ttl_attribute":"until",
     "key":{"partition":{"name":"pk","kind":"string"}}}"#;
 
-fn history(wanted: bool) -> ModesUpdate {
+pub(super) fn history(wanted: bool) -> ModesUpdate {
     let update =
         HistoryUpdate { now: CREATED, shards: Some(1), wanted: Some(wanted), ..HistoryUpdate::default() };
     ModesUpdate { history: Some(update), ..ModesUpdate::default() }
 }
 
-fn update(name: &str, modes: ModesUpdate) -> KeyspaceChange {
+pub(super) fn update(name: &str, modes: ModesUpdate) -> KeyspaceChange {
     KeyspaceChange::Update(name.into(), KeyspaceUpdate { modes, ..KeyspaceUpdate::default() })
 }
 
 /// It has the keyspace `a` with an index and a TTL, and the protected table `b`. Both have a history.
-fn sources() -> ClusterMap {
+pub(super) fn sources() -> ClusterMap {
     let map = ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(3) };
     let a = NewKeyspace {
         n: Some(2),
@@ -57,7 +57,7 @@ fn sources() -> ClusterMap {
     changes.into_iter().fold(map, |map, change| changed(&map, change))
 }
 
-fn request(at: Option<WallMs>, pairs: &[(&str, &str)]) -> RestoreRequest {
+pub(super) fn request(at: Option<WallMs>, pairs: &[(&str, &str)]) -> RestoreRequest {
     let of = |(source, target): &(&str, &str)| RestoreOf {
         source: (*source).into(),
         target: (*target).into(),
@@ -70,16 +70,16 @@ fn page(number: u32) -> Vec<LogPosition> {
     vec![LogPosition::start_of(PageId { volume: VOLUME, number })]
 }
 
-fn begin(map: &ClusterMap, request: &RestoreRequest) -> Result<ClusterMap, RestoreError> {
+pub(super) fn begin(map: &ClusterMap, request: &RestoreRequest) -> Result<ClusterMap, RestoreError> {
     let starts = map.modes.histories.logs.keys().map(|log| (*log, page(0))).collect();
     map.with_restore(request, &Outset { now: NOW, cut: Stamp::at(AT), starts })
 }
 
 /// A restore of `a` and `b` to `a2` and `b2`.
-struct Running {
-    map: ClusterMap,
+pub(super) struct Running {
+    pub(super) map: ClusterMap,
     id: MapVersion,
-    targets: [KeyspaceId; 2],
+    pub(super) targets: [KeyspaceId; 2],
 }
 
 impl Running {
@@ -98,7 +98,7 @@ impl Running {
     }
 
     /// Returns whether the map has changed.
-    fn note(&mut self, progress: &Progress) -> bool {
+    pub(super) fn note(&mut self, progress: &Progress) -> bool {
         let Some(next) = self.map.with_restore_progress(self.id, progress).expect("allowed") else {
             return false;
         };
@@ -109,7 +109,7 @@ impl Running {
     }
 
     /// All progress of the restore, in its order.
-    fn steps(&self) -> Vec<Progress> {
+    pub(super) fn steps(&self) -> Vec<Progress> {
         let [a, b] = self.targets;
         vec![
             Progress::Copied { target: a, partitions: 8, items: 1 },
@@ -123,7 +123,7 @@ impl Running {
         ]
     }
 
-    fn after(steps: usize) -> Running {
+    pub(super) fn after(steps: usize) -> Running {
         let mut running = Running::new();
         for progress in &running.steps()[..steps] {
             assert!(running.note(progress), "{progress:?}");
@@ -198,16 +198,18 @@ fn the_passes_begin_only_one_map_after_the_last_scan() {
 }
 
 #[test]
-fn a_history_that_ends_stops_a_restore_unless_the_ends_are_known() {
+fn below_level_15_a_history_that_ends_stops_a_restore_unless_the_ends_are_known() {
+    let older =
+        |running: Running| Running { map: ClusterMap { level: ReleaseLevel(14), ..running.map }, ..running };
     for change in [KeyspaceChange::Drop("a".into()), update("b", history(false))] {
-        let mut early = Running::after(4).changed(change.clone());
+        let mut early = older(Running::after(4)).changed(change.clone());
         assert!(early.problem().contains("was dropped, or its history was switched off"));
         let ends = early.steps().swap_remove(4);
         assert!(early.task().is_none() && !early.note(&ends));
         assert_eq!(early.map.modes.restoring.len(), 2);
         assert!(!early.map.is_volume_in_restore(VOLUME));
 
-        let late = Running::after(5).changed(change);
+        let late = older(Running::after(5)).changed(change);
         assert_eq!(late.task(), Some(Task::Undo(late.targets[1])));
     }
 }
@@ -224,7 +226,8 @@ fn a_restore_asks_to_keep_its_volumes_and_says_if_they_are_gone() {
     let mut running = Running::after(5);
     assert!(running.map.is_volume_in_restore(VOLUME));
     assert!(!Running::after(7).map.is_volume_in_restore(VOLUME));
-    for step in [Upkeep::Add(NOW), Upkeep::Seal(VOLUME), Upkeep::DropOldest(Filed::new())] {
+    for step in [Upkeep::Add(NOW), Upkeep::Seal(VOLUME, Default::default()), Upkeep::DropOldest(Filed::new())]
+    {
         running.map = running.map.after_upkeep(&step, Default::default()).expect("allowed");
     }
     assert_eq!(

@@ -2,5 +2,6 @@
 
 mod cut;
 mod dating;
+mod kept;
 mod map;
 mod ranges;

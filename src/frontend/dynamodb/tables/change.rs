@@ -47,7 +47,7 @@ async fn decide(
             }
             None => {
                 if before.open_stream().is_some() {
-                    uses::drain(call, &before).await?;
+                    uses::stream_ends(call, &before).await?;
                 }
                 KeyspaceChange::Drop(name.to_owned())
             }
@@ -103,8 +103,8 @@ pub async fn update(
     Ok(KnownTable { map: call.node.map(), ..table })
 }
 
-/// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background. Its stream can
-/// still be read, and has each write that was acknowledged before.
+/// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background, unless it has
+/// recovery (`src/ring/kept.rs`). Its stream can still be read.
 pub async fn delete(name: String, call: Call) -> Result<Answer, ApiError> {
     let table = decide(&call, &name, None, &|_| Ok(None)).await?;
     Ok(Answer::of("TableDescription", description::of_deleted(&call, &table)))

@@ -42,6 +42,7 @@ pub async fn find(call: &Call, name: &str) -> Result<KnownTable, ApiError> {
 /// `DescribeTable`. A waiter that polls several nodes must not see an older schema after a newer one.
 pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
     let table = find(&call, &name).await?;
+    table.check_restore()?;
     Ok(Answer::of("Table", of(&call, &table).await))
 }
 

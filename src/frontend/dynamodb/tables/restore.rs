@@ -1,6 +1,7 @@
 //! `RestoreTableToPointInTime`. It creates the new table closed, and a job of the nodes fills and opens it.
 //!
 //! As at Amazon, the new table gets the present indexes, capacity and encryption of its source, but no tags, TTL, stream or recovery.
+//! Unlike at Amazon, the source may be a deleted table. Amazon makes a backup of its last state instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,20 +154,29 @@ impl RestoreTable {
         Ok(Answer::of("TableDescription", description::of(&call, &table).await))
     }
 
+    /// That of the table which had the name at the time of the restore. It may have been deleted since.
+    async fn source_schema(&self, call: &Call) -> Result<Table, ApiError> {
+        let name = &self.source;
+        let map = call.newest_map().await?;
+        let keyspace = map.source_at(name, self.at).map(|keyspace| keyspace.id);
+        let log = keyspace.and_then(|id| map.modes.histories.open_log(id)).map(|(_, log)| log);
+        if let Some(table) =
+            log.filter(|log| log.recovery.is_some()).and_then(|log| map.schema_of(log).table())
+        {
+            return Ok(table);
+        }
+        call.newest_table(name).await.map_err(|error| naming_table(name, error))?;
+        Err(ErrorType::PointInTimeRecoveryUnavailable
+            .with(format!("Point in time recovery is not enabled for table '{name}'")))
+    }
+
     async fn begin(self, call: &Call) -> Result<KnownTable, ApiError> {
         let by = call.admin()?;
         encryption::check(call, self.encryption.as_ref().and_then(Option::as_ref))?;
         let _turn = call.turns.change.lock().await;
-        let source =
-            call.newest_table(&self.source).await.map_err(|error| naming_table(&self.source, error))?;
-        if source.log().is_none_or(|log| log.recovery.is_none()) {
-            return Err(ErrorType::PointInTimeRecoveryUnavailable
-                .with(format!("Point in time recovery is not enabled for table '{}'", source.name)));
-        }
-        let schema = Arc::new(self.schema(call, &source.schema)?);
-        let RestoreTable { target, at, .. } = self;
-        let keyspaces =
-            vec![RestoreOf { source: source.name, target: target.clone(), table: Some(schema.clone()) }];
+        let schema = Arc::new(self.schema(call, &self.source_schema(call).await?)?);
+        let RestoreTable { source, target, at, .. } = self;
+        let keyspaces = vec![RestoreOf { source, target: target.clone(), table: Some(schema.clone()) }];
         let result = call.node.begin_restore(by, RestoreRequest { at, keyspaces }).await;
         match (KnownTable::find(&call.node.map(), &target), result) {
             (Some(table), _) if table.schema.id == schema.id => Ok(table),

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
+
+use crate::api::history::Start;
 use crate::dynamodb::error::BadInput;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::ring::histories::{HistoryUpdate, Log, Recovery, StreamUpdate, StreamView};
+use crate::types::error::{Cause, Failure};
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::log_position::LogPosition;
 use crate::types::time::millis;
@@ -29,20 +33,34 @@ pub fn days_kept(table: &KnownTable) -> u64 {
 }
 
 /// Files all acknowledged writes, and returns the ends of the shards. There are none if the table has no history.
-pub async fn drain(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, ApiError> {
+async fn drain(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, Failure> {
     let Some((id, _)) = table.map.modes.histories.open_log(table.id) else { return Ok(Vec::new()) };
-    call.node.drain_history(&call.caller, id, None, TIMEOUT_DEFAULT).await.map_err(|failure| {
-        if !table.is_enabling() {
-            return failure.into();
+    call.node.drain_history(&call.caller, id, None, TIMEOUT_DEFAULT).await
+}
+
+/// Where a stream ends now. That is behind all acknowledged writes, unless a disk is full: ending the stream may be the way out.
+pub async fn stream_ends(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, ApiError> {
+    let ends = match (drain(call, table).await, table.map.modes.histories.open_log(table.id)) {
+        (Err(Failure { cause: Cause::DiskFull(_), .. }), Some((id, log))) => {
+            let seek = |shard| call.node.seek_history(&call.caller, id, shard, Start::End, TIMEOUT_DEFAULT);
+            try_join_all(log.all_shards().map(seek)).await
         }
-        // On a large table this lasts far longer than the retries of an SDK, and each of them would hold up the changes of other tables.
-        ErrorType::ResourceInUse.with(format!(
-            "Attempt to change a resource which is still in use: the history of {} is being switched on. \
-             Try again when `quoral history list` shows it as open ({})",
-            table.name,
-            failure.problem()
-        ))
-    })
+        (drained, _) => drained,
+    };
+    ends.map_err(|failure| not_drained(table, failure))
+}
+
+fn not_drained(table: &KnownTable, failure: Failure) -> ApiError {
+    if !table.is_enabling() {
+        return failure.into();
+    }
+    // On a large table this lasts far longer than the retries of an SDK, and each of them would hold up the changes of other tables.
+    ErrorType::ResourceInUse.with(format!(
+        "Attempt to change a resource which is still in use: the history of {} is being switched on. \
+         Try again when `quoral history list` shows it as open ({})",
+        table.name,
+        failure.problem()
+    ))
 }
 
 impl UseChange {
@@ -89,10 +107,11 @@ impl UseChange {
         let mut update = HistoryUpdate { now, ..HistoryUpdate::default() };
         match self {
             UseChange::Stream(Some(view)) => {
-                update.stream = Some(StreamUpdate::Begin { view, begins: drain(call, table).await? });
+                let begins = drain(call, table).await.map_err(|failure| not_drained(table, failure))?;
+                update.stream = Some(StreamUpdate::Begin { view, begins });
             }
             UseChange::Stream(None) => {
-                update.stream = Some(StreamUpdate::End { ends: drain(call, table).await? })
+                update.stream = Some(StreamUpdate::End { ends: stream_ends(call, table).await? })
             }
             UseChange::RecoveryOn { days } => update.recovery = Some(Some(Recovery { days })),
             UseChange::RecoveryOff => update.recovery = Some(None),
