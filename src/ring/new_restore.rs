@@ -64,7 +64,7 @@ pub enum RestoreError {
     NoHistory { keyspace: String, lack: String },
     /// Its history may still be read, but the records are gone that a restore starts from.
     #[error(
-        "keyspace: {0:?} was dropped, and its records of that time are not kept. So only a backup can restore it: see `quoral backup restore --at`"
+        "keyspace: {0:?} was dropped and is not kept, so only a backup can restore it: see `quoral backup restore --at`"
     )]
     Dropped(String),
     #[error("keyspace: there is a keyspace {0:?} already, and a restore never overwrites one")]
@@ -150,15 +150,42 @@ impl ClusterMap {
         self.modes.restores.iter().find(|(_, restore)| is_like(restore)).map(|(id, _)| *id)
     }
 
-    /// The keyspace that had a name at some time, as far as the map still has it. No time means now. A dropped keyspace stands for
-    /// all later times too, until another one takes its name.
-    pub fn source_at(&self, name: &str, at: Option<WallMs>) -> Option<&Keyspace> {
+    /// The keyspace that had a name at some time. No time means now. A dropped keyspace stands for all later times too, until another
+    /// one takes its name. `None` if the map does not have that keyspace.
+    pub fn source_at(
+        &self,
+        name: &str,
+        at: Option<WallMs>,
+        now: WallMs,
+    ) -> Result<Option<&Keyspace>, RestoreError> {
+        let histories = &self.modes.histories;
+        let named = histories.logs.values().filter(|log| log.name == name);
+        let restorable = Vec::from_iter(named.filter_map(|log| Some((log, histories.earliest_time(log)?))));
         let covers = |dropped: &Dropped| !dropped.is_replaced || at.is_some_and(|at| at <= dropped.at);
-        let mut logs = self.modes.histories.logs.values();
-        match logs.find(|log| log.name == name && log.dropped().is_some_and(covers)) {
-            Some(log) => self.keyspace_by_id(log.keyspace),
-            None => self.keyspace(name),
+        let mut from_first_fit = restorable.iter().skip_while(|(log, _)| !log.dropped().is_some_and(covers));
+        if let Some((log, _)) = from_first_fit.next() {
+            let Some((_, begins)) = from_first_fit.find(|(_, begins)| Some(*begins) <= at) else {
+                return Ok(self.keyspace_by_id(log.keyspace));
+            };
+            let problem = format!(
+                "can mean two keyspaces named {name:?}, because a clock was wrong: the later one begins at {}, before the drop of the first",
+                begins.utc()
+            );
+            return Err(Invalid::new("at", problem).into());
         }
+        // If the keyspace of that time can't be restored, the user must learn that an earlier one can.
+        if let Some((log, earliest)) = restorable.last()
+            && let Some(dropped) = log.dropped()
+        {
+            let at = at.unwrap_or(now);
+            return Err(RestoreError::Outside {
+                keyspace: name.into(),
+                at,
+                earliest: *earliest,
+                latest: dropped.at,
+            });
+        }
+        Ok(self.keyspace(name))
     }
 
     /// Checks a request, and returns the log of each of its sources.
@@ -172,7 +199,7 @@ impl ClusterMap {
         let histories = &self.modes.histories;
         let mut logs = Vec::new();
         for RestoreOf { source, target, .. } in &request.keyspaces {
-            let keyspace = self.source_at(source, request.at);
+            let keyspace = self.source_at(source, request.at, now)?;
             let keyspace = keyspace.ok_or_else(|| match histories.newest_log_named(source) {
                 Some(_) => RestoreError::Dropped(source.clone()),
                 None => RestoreError::Unknown(source.clone()),

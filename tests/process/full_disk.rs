@@ -220,7 +220,7 @@ fn deletes_beside_a_history_leave_the_reserve_and_a_discard_makes_room() {
     let (refused, error) = keys.iter().find_map(|key| Some((key, delete(key).err()?))).expect("a refusal");
     assert!(error.contains("quoral history discard") && error.contains("nothing was applied"), "{error}");
     assert_ne!(refused, &keys[0], "the first deletes may use the reserve");
-    run(&cluster, &["get", "--keyspace", "photos", refused]).expect("it is still there");
+    run(&cluster, &["get", "--keyspace", "photos", refused, "--file", path]).expect("it is still there");
 
     run(&cluster, &["history", "discard", "photos", "--yes"]).expect("discarded");
     eventually(Duration::from_secs(30), || delete(refused));

@@ -17,7 +17,8 @@ use crate::proto::DiscardHistoryRequest;
   quoral history discard orders --ended --yes")]
 pub struct DiscardArgs {
     /// The keyspace, which may have been dropped.
-    keyspace: String,
+    #[arg(value_name = "KEYSPACE")]
+    name: String,
     /// Spare the history that still takes changes.
     #[arg(long)]
     ended: bool,
@@ -31,7 +32,7 @@ pub struct DiscardArgs {
 
 impl DiscardArgs {
     pub async fn run(self, global: &Global) -> CliResult {
-        let DiscardArgs { keyspace, ended, end_restores, yes } = self;
+        let DiscardArgs { name: keyspace, ended, end_restores, yes } = self;
         let which = if ended { "the ended histories" } else { "all histories" };
         if !yes {
             return Err(CliError::usage(format!(

@@ -88,12 +88,15 @@ impl History {
         Box::pin(maps.change(links, next)).await
     }
 
-    /// How long ago the last change in a volume was made, by the wall clocks. Fails while an open shard has not sealed it.
+    /// How long ago the last change or drop in a volume was made, by the wall clocks. Fails while an open shard has not sealed it.
     async fn quiet_time(&self, map: &ClusterMap, volume: VolumeNumber) -> Result<Duration, Failure> {
         let clock = &self.coordinator.clock;
         let filed = self.filed_up_to(map, volume).await?;
         let mut last = filed.into_values().map(|(_, wall)| wall).max().unwrap_or_default();
         for (id, log) in &map.modes.histories.logs {
+            if let Some(dropped) = log.dropped().filter(|dropped| dropped.last_volume == volume) {
+                last = last.max(dropped.at);
+            }
             let LogState::Closed { last_volume } = log.state else { continue };
             if (log.first_volume..=last_volume).contains(&volume) && !log.is_discarded() {
                 for shard in log.all_shards() {

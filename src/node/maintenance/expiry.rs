@@ -188,10 +188,14 @@ impl Expiry {
         let from = walk.position().to_vec();
         let consensus = self.consensus.clone();
         let known = map.clone();
-        let read = self.consensus.acceptor.committer.read_in_background(move |_, storage| {
+        let read = self.consensus.acceptor.committer.read_in_background(move |committer, storage| {
             let is_own = |tree: &TreeId| {
                 // The tombstone would beat a later value that the restore has yet to bring.
                 if known.modes.restoring.contains_key(&tree.keyspace) {
+                    return false;
+                }
+                // The value would only move into its outbox, and take the reserve that reads need.
+                if committer.disks().is_full() && known.modes.histories.open_log(tree.keyspace).is_some() {
                     return false;
                 }
                 let keyspace =

@@ -493,8 +493,7 @@ impl ClusterHandler for NodeService {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
-            let mut edit =
-                Edit::new(change.clone(), if_version).at(self.coordinator.clock.wall_range().latest);
+            let mut edit = Edit::new(change.clone(), if_version);
             let links = &self.coordinator.links;
             let by_own_map = edit.next(&self.maps.current());
             match by_own_map {
@@ -506,6 +505,7 @@ impl ClusterHandler for NodeService {
                 Ok(Next::Propose(..)) | Err(_) => {}
             }
             self.drain_before(&change).await;
+            let edit = edit.at(self.coordinator.clock.wall_range().latest);
             let changed = self.maps.change_keyspaces(links, edit).await;
             changed.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {

@@ -155,16 +155,19 @@ impl Writer {
         let old = old.as_ref().map(|old| &*old.record);
         let stored = old.map(Record::cas).transpose().map_err(|bad| Cause::Storage(bad.to_string()))?;
         let grows = version.register.bytes() > old.map_or(0, Record::payload_bytes);
-        // The release of a hold can't be refused, because its transaction is decided.
-        let keeps_old_value = stored.is_some_and(|stored| {
-            version.register.outbox_bytes() > stored.register.outbox_bytes() && stored.register.hold.is_none()
-        });
+        let keeps_old_value =
+            stored.is_some_and(|stored| version.register.outbox_bytes() > stored.register.outbox_bytes());
         let mut share = None;
         if (grows || keeps_old_value)
             && let Err(full) = self.check_room(bytes.len())
         {
-            share = if grows { self.share_for(storage_key, version) } else { Some(Share::OldValues) };
-            self.check_reserve(share.ok_or(full)?)?;
+            let ends_hold = !grows && stored.is_some_and(|stored| stored.register.hold.is_some());
+            let is_delete = ends_hold || (!grows && version.receipts.has_new_effect());
+            share = if is_delete { Some(Share::OldValues) } else { self.share_for(storage_key, version) };
+            // A release only counts. It can't be refused, because its transaction is decided.
+            if !ends_hold {
+                self.check_reserve(share.ok_or(full)?)?;
+            }
             // The check has not counted the other votes of the batch, so this one must be tried alone.
             if is_in_company {
                 return Err(self.disk_full());

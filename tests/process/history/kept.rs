@@ -35,14 +35,14 @@ async fn the_commands_that_a_drop_names_restore_the_keyspace_and_free_its_space(
     assert!(told.contains("frees no space yet"), "{told}");
     assert!(!quoral(&cluster, 0, "keyspace list").contains("shop"));
     quoral(&cluster, 0, "keyspace create shop --conflicts cas --history");
-    quoral(&cluster, 1, "get --keyspace shop key0");
+    quoral(&cluster, 3, "get --keyspace shop key0");
     quoral(&cluster, 0, "put --keyspace shop key0 new");
 
     quoral(&cluster, 0, &advised(&told, "history restore").replace("NAME", "back"));
     assert_eq!(quoral(&cluster, 0, "dump --keyspace back").matches("old").count(), 40);
 
     let ended = advised(&quoral(&cluster, 0, "history list"), "history show").to_owned();
-    assert!(quoral(&cluster, 0, &ended).contains("key39"));
+    assert!(quoral(&cluster, 8, &ended).contains("key39"));
     quoral(&cluster, 2, "history discard shop");
     quoral(&cluster, 0, advised(&told, "history discard"));
     assert!(quoral(&cluster, 8, &ended).contains("discarded"));

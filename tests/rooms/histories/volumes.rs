@@ -190,7 +190,7 @@ fn a_closed_log_stays_for_the_window_and_then_leaves_only_a_number() {
     world.calm(20);
     world.map = changed(&world.map, KeyspaceChange::Drop("a".into()));
     world.calm(12);
-    assert!(log(&world.map, "a").is_closed());
+    assert!(log(&world.map, "a").has_ended());
     world.calm(4);
     let histories = &world.map.modes.histories;
     assert!(histories.logs.is_empty() && histories.volumes.is_empty());

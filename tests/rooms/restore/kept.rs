@@ -131,16 +131,33 @@ fn its_keys_stay_in_their_places_and_no_request_follows_them_there() {
 fn the_time_chooses_among_the_keyspaces_that_have_had_a_name() {
     let first = sources();
     let id_in = |map: &ClusterMap| map.keyspace("a").expect("there").id;
-    let second = created(&dropped(&first, "a"), "a", ModesUpdate::default());
-    let source = |map: &ClusterMap, at| map.source_at("a", at).map(|keyspace| keyspace.id);
+    let gone = dropped(&first, "a");
+    let source =
+        |map: &ClusterMap, at| map.source_at("a", at, NOW).map(|found| found.map(|keyspace| keyspace.id));
+    let with_history = |now| {
+        let update = HistoryUpdate { now, wanted: Some(true), ..HistoryUpdate::default() };
+        created(&gone, "a", ModesUpdate { history: Some(update), ..ModesUpdate::default() })
+    };
+    let second = with_history(NOW);
     let chosen = [Some(AT), Some(DROPPED), Some(NOW), None].map(|at| source(&second, at));
-    assert_eq!(chosen, [id_in(&first), id_in(&first), id_in(&second), id_in(&second)].map(Some));
-    let refusal = begin(&second, &request(Some(NOW), &[("a", "x")]));
-    assert!(matches!(refusal, Err(RestoreError::NoHistory { .. })), "{refusal:?}");
+    assert_eq!(chosen, [&first, &first, &second, &second].map(|map| Ok(Some(id_in(map)))));
 
-    // The second one had no history, so nothing stands for its time.
-    let without = dropped(&second, "a");
-    assert_eq!([Some(AT), Some(NOW)].map(|at| source(&without, at)), [Some(id_in(&first)), None]);
+    let by_wrong_clock = with_history(AT);
+    assert_eq!(source(&by_wrong_clock, Some(CREATED)), Ok(Some(id_in(&first))));
+    assert!(
+        source(&by_wrong_clock, Some(DROPPED))
+            .expect_err("both cover it")
+            .to_string()
+            .contains("two keyspaces")
+    );
+
+    // Nothing stands for the time of a successor without a history, also after its drop.
+    let plain = created(&gone, "a", ModesUpdate::default());
+    for map in [dropped(&plain, "a"), plain] {
+        let outside =
+            RestoreError::Outside { keyspace: "a".into(), at: NOW, earliest: CREATED, latest: DROPPED };
+        assert_eq!([Some(AT), None].map(|at| source(&map, at)), [Ok(Some(id_in(&first))), Err(outside)]);
+    }
 }
 
 #[test]

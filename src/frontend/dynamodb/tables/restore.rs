@@ -158,7 +158,8 @@ impl RestoreTable {
     async fn source_schema(&self, call: &Call) -> Result<Table, ApiError> {
         let name = &self.source;
         let map = call.newest_map().await?;
-        let keyspace = map.source_at(name, self.at).map(|keyspace| keyspace.id);
+        let now = (call.node.guard().now)().believed;
+        let keyspace = map.source_at(name, self.at, now).map_err(refusal)?.map(|keyspace| keyspace.id);
         let log = keyspace.and_then(|id| map.modes.histories.open_log(id)).map(|(_, log)| log);
         if let Some(table) =
             log.filter(|log| log.recovery.is_some()).and_then(|log| map.schema_of(log).table())
