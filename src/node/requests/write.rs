@@ -31,7 +31,6 @@ use crate::types::error::{Cause, Failure};
 use crate::types::ids::RequestId;
 use crate::types::policy::{Conflicts, Level};
 use crate::types::time::Mono;
-use crate::version::cas::receipts::time_of;
 use crate::version::codec::NO_VERSIONS;
 
 /// A random request id can look like a timed one, but hardly ever with a time this close to the present. It is a year.
@@ -127,7 +126,7 @@ impl Coordinator {
     /// release 0.2.0 send timed request ids, and read the key themselves if their caller gives no context. So theirs is meant to be empty.
     fn must_read_first(&self, request: &WriteRequest, route: &Route) -> bool {
         let is_of_library = || {
-            let made_at = request.idempotency.request_id.and_then(time_of);
+            let made_at = request.idempotency.id_time;
             made_at.is_some_and(|at| at.0.abs_diff(self.clock.wall().0) < TIMED_ID_WITHIN_MS)
         };
         request.operation == Operation::Delete

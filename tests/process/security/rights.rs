@@ -226,6 +226,27 @@ async fn a_write_that_tells_what_is_there_needs_both_rights() {
     kv.put(proto::PutRequest { keyspace: "cas".into(), ..put("w", "1") }).await.expect("it tells nothing");
 }
 
+/// The guard replaces a user's request id by a hash, which no longer shows that a library has made it.
+#[tokio::test]
+async fn a_users_delete_with_an_empty_context_and_a_timed_id_deletes_nothing() {
+    let secured = Secured::made(1).start_with("");
+    secured.admin("keyspace create carts --conflicts siblings");
+    let shop = secured.user(&secured.token("add shop --read carts --write carts"));
+    let mut kv = KvClient::new(shop.channel(secured.node().client));
+    kv.put(proto::PutRequest { keyspace: "carts".into(), ..put("ada", "tea") }).await.expect("a put");
+    let now_ms = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis() as u64;
+    let timed = [&[0x51, 0xC5][..], &now_ms.to_be_bytes()[2..], &[7; 8]].concat();
+    for (request_id, left) in [(timed, 1), (Vec::new(), 0)] {
+        let (keyspace, key) = ("carts".into(), "ada".into());
+        let delete =
+            proto::DeleteRequest { keyspace, key, request_id: request_id.into(), ..Default::default() };
+        kv.delete(delete).await.expect("a delete");
+        let found =
+            kv.get(proto::GetRequest { keyspace: "carts".into(), ..get("ada") }).await.expect("a get");
+        assert_eq!(found.into_inner().siblings.len(), left);
+    }
+}
+
 #[tokio::test]
 async fn a_transaction_that_lacks_a_right_for_one_key_changes_nothing() {
     use proto::transact_action::Kind;
