@@ -40,7 +40,7 @@ use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits;
 use crate::types::policy::{Conflicts, Level};
-use crate::version::codec::NO_VERSIONS;
+use crate::version::codec::{NO_VERSIONS, cover_the_same};
 
 /// The arguments that name the key to write, read or delete.
 #[derive(Debug, Clone, Args)]
@@ -213,6 +213,8 @@ struct Seen {
     context: Bytes,
     /// Whether fallbacks have answered the read that found them. Then the key may have others.
     is_sloppy: bool,
+    /// Whether the command has read them itself, although it may be a repeat. They may then include values that the write has spared.
+    is_read_again: bool,
 }
 
 impl WriteArgs {
@@ -223,7 +225,7 @@ impl WriteArgs {
                 "" | "none" => Bytes::from_static(NO_VERSIONS),
                 text => output::parse_base64("context", text)?.into(),
             };
-            return Ok(Seen { context, is_sloppy: false });
+            return Ok(Seen { context, ..Seen::default() });
         }
         if self.blind {
             return Ok(Seen::default());
@@ -249,7 +251,7 @@ impl WriteArgs {
             error
         };
         let found = get(client, request).await.map_err(explain)?;
-        Ok(Seen { context: found.context, is_sloppy: found.sloppy })
+        Ok(Seen { context: found.context, is_sloppy: found.sloppy, is_read_again: self.request_id.is_some() })
     }
 
     fn op(&self) -> Op {
@@ -312,7 +314,8 @@ impl PutArgs {
             }
             return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
         }
-        let Seen { mut context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
+        let Seen { mut context, is_sloppy, is_read_again } =
+            self.write.seen(&client, global.keyspace(), &key).await?;
         // For a put the empty form means the same, and older nodes know only that.
         if context == NO_VERSIONS {
             context.clear();
@@ -338,8 +341,14 @@ impl PutArgs {
             async move { kv.put(request).await }
         };
         let answer = client.call_kv(self.write.op(), send).await?;
+        if is_sloppy {
+            note_sloppy(&show_key(&key), "an older value may survive this put");
+        }
         if global.json() {
-            let proto::PutResponse { context, w, acks, sloppy, .. } = answer;
+            let proto::PutResponse { mut context, w, acks, sloppy, .. } = answer;
+            if is_read_again && cover_the_same(&request.context, &context) {
+                context = Bytes::from_static(NO_VERSIONS);
+            }
             output::print_json(
                 &Acknowledged { context, w, acks, sloppy: sloppy || is_sloppy }.to_json(&key),
             )?;
@@ -372,7 +381,8 @@ impl DelArgs {
         if let Some(delete) = conditional!(delete, self.write) {
             return condition::report(global, &key, &condition::send(delete, self.write.request_id).await?);
         }
-        let Seen { context, is_sloppy } = self.write.seen(&client, global.keyspace(), &key).await?;
+        let Seen { context, is_sloppy, is_read_again } =
+            self.write.seen(&client, global.keyspace(), &key).await?;
         let request = proto::DeleteRequest {
             first_attempt: false,
             keyspace: global.keyspace().to_owned(),
@@ -405,6 +415,7 @@ impl DelArgs {
         }
         if global.json() {
             let proto::DeleteResponse { context, w, acks, .. } = answer;
+            let context = if is_read_again { Bytes::from_static(NO_VERSIONS) } else { context };
             output::print_json(&Acknowledged { context, w, acks, sloppy }.to_json(&key))?;
         }
         Ok(Exit::Done)

@@ -214,6 +214,13 @@ pub fn order_of_head(head: &[u8]) -> Option<LwwOrder> {
 /// The context of a client that has read a `siblings` key, and has found no version. An empty context says that it has not read the key.
 pub const NO_VERSIONS: &[u8] = b"none";
 
+/// Whether two contexts cover the same versions. For those before and after a put, this means that an earlier attempt has stored it.
+pub fn cover_the_same(before: &[u8], after: &[u8]) -> bool {
+    let decode = |bytes: &[u8]| decode_with_checksum::<ClientContext>("context", CONTEXT_MARKER, bytes);
+    let (Ok(before), Ok(after)) = (decode(before), decode(after)) else { return false };
+    before.dots.vector() == after.dots.vector() && before.dots.dots() == after.dots.dots()
+}
+
 /// The content of a client's context. A `siblings` keyspace uses the dots, an `lww` keyspace the stamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientContext {

@@ -37,7 +37,7 @@ async fn answers_without_the_home_replica_have_the_flag_and_a_lone_node_denies_n
         (5, told) if told.contains("0 alive") => Ok(()),
         (_, told) => Err(told),
     });
-    assert_eq!(run("--keyspace carts put ada 2 --sort milk").0, 0);
+    assert_warns("put ada 2 --sort milk", 0, "may survive");
     assert_warns("scan ada", 0, "ada\tmilk\t2");
     assert_warns("scan ada -o json", 0, r#""sloppy":true"#);
     assert_warns("get ada --sort tea", 3, "not found");
@@ -99,6 +99,20 @@ fn neither_an_empty_context_nor_that_of_a_repeated_write_covers_unseen_values() 
         assert!(
             get(node, &format!("/v1/carts/{method}")).is(300).json().to_string().contains("of Bob"),
             "{method}"
+        );
+    }
+    for (id, words) in [("01", &["del", "del"][..]), ("02", &["put", "put", "first"])] {
+        let options = ["--keyspace", "carts", "--request-id", &id.repeat(16)];
+        let write = || sloppy::json(node.client, &[words, &options].concat());
+        let key = words[1];
+        write();
+        put(key, "none", "of Bob");
+        let context = write()["context"].take();
+        let context = context.as_str().expect("a context");
+        sloppy::json(node.client, &["put", key, "of Ada", "--keyspace", "carts", "--context", context]);
+        assert!(
+            get(node, &format!("/v1/carts/{key}")).is(300).json().to_string().contains("of Bob"),
+            "{key}"
         );
     }
 }

@@ -15,7 +15,7 @@ use crate::frontend::http::problem::Problem;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
-use crate::version::codec::{self, ClientContext};
+use crate::version::codec::cover_the_same;
 use crate::version::hlc::Stamp;
 use crate::version::record::Payload;
 
@@ -139,14 +139,6 @@ async fn with_stored_context(
     let timeout = write.timeout.saturating_sub(began.elapsed());
     let write = WriteRequest { context: found.context, timeout, ..write.into_inner() };
     Ok((write.validate(call.node.value_limit())?, found.sloppy))
-}
-
-/// Whether two contexts cover the same versions. For those before and after a put, this means that an earlier attempt has stored it.
-fn cover_the_same(before: &[u8], after: &[u8]) -> bool {
-    let decode =
-        |bytes: &[u8]| codec::decode_with_checksum::<ClientContext>("context", codec::CONTEXT_MARKER, bytes);
-    let (Ok(before), Ok(after)) = (decode(before), decode(after)) else { return false };
-    before.dots.vector() == after.dots.vector() && before.dots.dots() == after.dots.dots()
 }
 
 pub fn no_value() -> Problem {
