@@ -34,6 +34,13 @@ pub struct Report {
     pub gone_below: u64,
 }
 
+impl Report {
+    /// Whether purges may still have to wait for this member. That is also so for a while after it has started.
+    pub fn holds_up_purges(&self) -> bool {
+        self.gone_below <= self.newest
+    }
+}
+
 /// Makes the reports of one process.
 ///
 /// It begins by waiting for as long as a message lives, because it does not know what the process before it has sent. It begins again

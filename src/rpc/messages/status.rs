@@ -66,13 +66,6 @@ pub struct OwnHints {
     pub report: Option<Report>,
 }
 
-impl OwnHints {
-    /// How many hints the node keeps as a fallback.
-    pub fn only_copies(&self) -> u64 {
-        self.kept.iter().map(|kept| kept.only_copies).sum()
-    }
-}
-
 impl PeerRequest for AskHints {
     type Answer = OwnHints;
     type Context = ();

@@ -24,7 +24,10 @@ impl ReaperParts {
             });
             let mut awaited = BTreeSet::new();
             for (node, answer) in members.nodes.iter().zip(join_all(answers).await) {
-                if answer.as_ref().is_none_or(|answer| answer.only_copies() > 0) {
+                if answer
+                    .as_ref()
+                    .is_none_or(|answer| answer.report.is_some_and(|report| report.holds_up_purges()))
+                {
                     awaited.insert(*node);
                 }
                 if let Some(answer) = answer {

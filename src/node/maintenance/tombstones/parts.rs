@@ -35,7 +35,7 @@ pub type ReadWithHold =
 pub struct Fallbacks {
     /// The hints that fallbacks had at this moment are gone.
     pub all_gone: Mono,
-    /// The members that have not answered, or keep only copies.
+    /// The members that have not answered, or whose only copies are not known to be gone.
     pub awaited: BTreeSet<NodeId>,
 }
 
