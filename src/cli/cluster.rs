@@ -115,7 +115,7 @@ pub struct CommitArgs {
     /// The version of the cluster map that `cluster plan` has shown.
     #[arg(long, value_parser = whole::<u64>(0..=u64::MAX))]
     version: u64,
-    /// Confirm that nodes may be removed permanently.
+    /// Confirm that nodes may be removed permanently, or may leave with the only copies of sloppy writes.
     #[arg(long)]
     yes: bool,
 }
@@ -223,6 +223,14 @@ impl CommitArgs {
             let gone = gone.join(", ");
             return Err(CliError::usage(format!(
                 "{gone} would be removed permanently; add --yes to confirm"
+            )));
+        }
+        // The network may have changed since the plan was printed, and that gives no new version.
+        if !before.may_lose_writes.is_empty() && !self.yes && before.map_version == self.version {
+            let leaving = before.may_lose_writes.join(", ");
+            return Err(CliError::usage(format!(
+                "{leaving} may keep the only copies of sloppy writes, which would be lost: see `quoral cluster plan`. \
+                 Wait until they are delivered, or add --yes to confirm"
             )));
         }
         let commit = Change::Commit(rand::random_range(1..=u64::MAX));

@@ -74,7 +74,7 @@ fn reason(now: &proto::HintsResponse, waiting: &[&proto::HintLog]) -> String {
             let state = if log.target_state == "alive" {
                 "on the way".into()
             } else {
-                format!("it is {}", columns::show_state(&log.target_state))
+                format!("{} is {}", log.target_name, columns::show_state(&log.target_state))
             };
             let hints = columns::count(log.hints, "hint", "hints");
             format!("{hints} for {} on {} ({state})", log.target_name, log.holder_name)

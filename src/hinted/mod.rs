@@ -19,7 +19,8 @@
 //! - Some writes get no hint, because there are limits: a time, a share of the disk, and any number of bytes that the
 //!   operator has set. A start reads all hints, so it takes longer while there are many. A hint is also lost if its disk is lost. Anti-entropy then makes the replicas equal.
 //!   At a limit the write itself goes on, unless it is sloppy and the hint would be its only copy.
-//! - A node that leaves the cluster takes its undelivered hints along. The plan warns of the only copies that it has at that time.
+//! - A node that leaves the cluster takes its undelivered hints along. The plan warns of the only copies that it has at that time, and
+//!   it stands in for no further write. Nor does a node that is joining, because an abort would remove it.
 //! - Each write has a hint of its own, even if a key is written many times. Records merge in any order, so a
 //!   delivery can be interrupted, and a hint can be sent twice.
 //! - No purge waits for the other hints. One that is older than `hints.window_ms` (the *window*) could bring back a key that was deleted and

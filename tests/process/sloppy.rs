@@ -230,3 +230,17 @@ async fn a_refused_sloppy_write_is_not_remembered() {
     kv(left).put(lonely).await.expect("now it is accepted");
     cluster.check();
 }
+
+#[tokio::test]
+async fn a_commit_asks_again_if_a_leaving_node_has_fallen_silent_since_the_plan() {
+    let mut cluster = Cluster::start(4);
+    client::wait_for_all(&cluster.all_clients(), 3).await;
+    let at = cluster.nodes[0].client;
+    json(at, &["keyspace", "create", "carts", "--sloppy"]);
+    json(at, &["cluster", "leave", "n4"]);
+    let version = json(at, &["cluster", "plan"])["version"].to_string();
+    cluster.nodes[3].kill();
+    let (output, _) = cli(&[at], &["cluster", "commit", "--version", &version]);
+    assert_eq!(output.status.code(), Some(2), "{}", said(&output));
+    assert!(said(&output).contains("n4 may keep the only copies"), "{}", said(&output));
+}

@@ -112,6 +112,40 @@ fn f04_a_purge_waits_for_an_absent_fallback_and_names_it() {
     assert_eq!((records(&cluster), cluster.hints()), (vec![0; 4], 0));
 }
 
+#[test]
+fn a_member_that_has_just_restarted_is_named_as_long_as_the_purge_waits_for_it() {
+    apart!();
+    let space = space("sloppy", true);
+    let mut cluster = cluster(4, 0, &space, HASTY, None);
+    let (homes, others) = places(&cluster, &space, "k");
+    cluster.crash(others[0], 1, true);
+    does(&mut cluster, Deed::Delete, ask(homes[0], &space, 3));
+    cluster.run_for(LONG_MS);
+    cluster.bounce(others[0]);
+    let restarted = cluster.hosts[others[0]].id;
+    step_until(&mut cluster, "the report that frees the purge", 20_000, |cluster| {
+        let leader = cluster.hosts[homes[0]].service().expect("it runs");
+        !leader.coordinator.metrics.workers.status(Work::Tombstones).waits_for.contains(&restarted)
+    });
+    let report = cluster.hosts[others[0]].service().expect("it runs").coordinator.hints.answer().report;
+    assert!(report.is_some_and(|report| report.newest < report.gone_below), "{report:?}");
+}
+
+#[test]
+fn a_node_that_joins_or_leaves_takes_no_only_copy() {
+    apart!();
+    let space = single();
+    let mut cluster = cluster(3, 0, &space, HASTY, None);
+    let (homes, others) = places(&cluster, &space, "k");
+    cluster.crash(homes[0], 1, true);
+    replace(&mut cluster, others[1], others[0]);
+    cluster.run_for(NOTICED_MS);
+    for departing in [others[0], 3] {
+        does(&mut cluster, Deed::Put, ask(departing, &space, 1));
+    }
+    assert_eq!([others[0], 3, others[1]].map(|node| only_copies(&cluster, node) > 0), [false, false, true]);
+}
+
 /// The node keeps running with its links, but nobody asks it for reports any more.
 #[test]
 fn f04_a_fallback_that_has_left_the_cluster_brings_no_deleted_key_back() {

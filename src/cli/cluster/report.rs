@@ -258,6 +258,7 @@ mod tests {
             change: None,
             waits_for: Vec::new(),
             warnings: Vec::new(),
+            may_lose_writes: Vec::new(),
             estimate: Some(proto::Estimate { seconds: 250, bytes: 5 << 30, bytes_per_second: 20 << 20 }),
         };
         assert_eq!(

@@ -94,7 +94,14 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
     warnings.extend(next.as_ref().and_then(|next| map.zone_warning(next)));
     warnings.extend(next.as_ref().into_iter().flat_map(ClusterMap::quorum_warnings));
     let leaving = next.iter().flat_map(|next| &next.plans.change).flat_map(|change| change.leaving.keys());
-    warnings.extend(leaving.filter_map(|node| only_copies_warning(map, &observed.hints, *node)));
+    warnings.extend(leaving.clone().filter_map(|node| only_copies_warning(map, &observed.hints, *node)));
+    let is_any_sloppy = map.keyspaces.iter().any(|keyspace| keyspace.sloppy);
+    let may_lose_writes = leaving
+        .filter(|node| {
+            observed.hints.only_copies_on(**node) > 0
+                || (is_any_sloppy && observed.hints.silent.contains(node))
+        })
+        .map(|node| map.name_of(*node));
     // The nodes that are staged to join are no members yet, so they were not asked.
     let mut working = observed.working.clone();
     working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
@@ -106,6 +113,7 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
         change: change(map, observed),
         waits_for: next.as_ref().map(|next| waits_for(next, &working)).unwrap_or_default(),
         warnings,
+        may_lose_writes: may_lose_writes.collect(),
         estimate: next.as_ref().and_then(|next| estimate(next, observed)),
     }
 }

@@ -184,7 +184,11 @@ impl Coordinator {
 
     /// The plan of a put. Refuses the put if the links to too many replicas are full; then nothing is stored.
     pub(super) fn put_plan(&self, route: &Route, terms: &PutTerms) -> Result<put::plan::Plan, Failure> {
-        let fallbacks = self.fallbacks(route, terms.sloppy);
+        let mut fallbacks = self.fallbacks(route, terms.sloppy);
+        // A node that leaves, or whose join is aborted, would take the hint along.
+        if let Some(change) = &route.map.plans.change {
+            fallbacks.retain(|node| !change.added.contains(node) && !change.leaving.contains_key(node));
+        }
         let owners = &route.replicas.owners;
         let w = owners.w(terms.level)?;
         let homes = |list: &OwnerList| -> put::plan::Homes {
