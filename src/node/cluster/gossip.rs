@@ -419,7 +419,6 @@ mod tests {
     use std::net::Ipv6Addr;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use tokio::net::UdpSocket;
     use tokio::time::timeout;
 
     use super::*;
@@ -429,10 +428,9 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// The network of one node. Its socket is bound from the start, because a port that is freed and bound again can be
-    /// taken in between.
+    /// The network of one node. It keeps its socket for the whole test, so that no other one can take the port.
     struct Loopback {
-        socket: Arc<UdpSocket>,
+        socket: Arc<dyn Datagrams>,
         address: SocketAddr,
         lookups_of_late_name: AtomicU32,
     }
@@ -441,9 +439,15 @@ mod tests {
     const LATE_NAME: &str = "late:7401";
 
     async fn loopback() -> Arc<Loopback> {
-        let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("loopback"));
-        let address = socket.local_addr().expect("bound");
-        Arc::new(Loopback { socket, address, lookups_of_late_name: AtomicU32::new(0) })
+        loop {
+            let probe = std::net::UdpSocket::bind("127.0.0.1:0").expect("loopback");
+            let address = probe.local_addr().expect("bound");
+            drop(probe);
+            // Another socket may have taken the port in between.
+            if let Ok(socket) = TcpNetwork.bind(address).await {
+                return Arc::new(Loopback { socket, address, lookups_of_late_name: AtomicU32::new(0) });
+            }
+        }
     }
 
     impl Network for Loopback {
@@ -455,7 +459,7 @@ mod tests {
         }
         fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
             assert_eq!(at, self.address);
-            Box::pin(async { Ok(self.socket.clone() as Arc<dyn Datagrams>) })
+            Box::pin(async { Ok(self.socket.clone()) })
         }
         /// Each name has an IPv6 address first, on which no node listens.
         fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
