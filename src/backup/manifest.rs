@@ -139,13 +139,6 @@ impl Moment {
     pub fn at(ms: WallMs) -> Moment {
         Moment { ms, stamp: stamp_at(ms, Stamp(0)) }
     }
-
-    /// Raises the stamp, so that a change which was made by this time belongs to it.
-    pub fn include(&mut self, changed_at: WallMs, stamp: Stamp) {
-        if changed_at <= self.ms {
-            self.stamp = self.stamp.max(stamp);
-        }
-    }
 }
 
 impl SavedChanges {

@@ -36,7 +36,7 @@
 //!     the ends that the shards had before the keyspace was read. So they have all that a restore must undo, and all that the records
 //!     lack. No backup needs the changes of another one, so they are deleted with their manifest.
 //! 19. The backup chooses one stamp for all its keyspaces. It drains and reads all their shards until a whole pass brings nothing up
-//!     to that stamp. Otherwise a transaction could commit between the drains of two shards.
+//!     to that stamp. Otherwise a transaction could commit between the drains of two shards. `src/history/cut.rs` decides that.
 //! 20. A key without saved changes gets its record. Any other one gets its image with the greatest stamp up to the cut, or stays
 //!     absent. Its record is not needed, because it was read after the first of these images.
 //! 21. A restore to a time takes each keyspace from the first backup whose changes cover that time. All others come from the last

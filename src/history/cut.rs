@@ -35,20 +35,33 @@ pub fn image_of(change: &Change, cut: Stamp) -> Option<&Image> {
 }
 
 /// Finds ends of the logs that no transaction up to the cut lies across. Each pass drains all shards, and shows what is new in them.
+/// Restores use it, and so do backups, for the end of their saved changes.
 ///
 /// A transaction with a change before the ends of one pass had committed when the next pass began, so that pass files the rest of it.
 /// If a pass brings nothing up to the cut, there was no rest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Passes<Ends> {
     cut: Stamp,
+    /// The time that the cut must cover. `None` if the cut is fixed.
+    time: Option<WallMs>,
     ends: Ends,
+    is_first: bool,
     is_quiet: bool,
 }
 
 impl<Ends> Passes<Ends> {
-    /// `ends` are those of a first drain of all shards, which has begun after the scan.
+    /// For a fixed cut. `ends` are those of a first drain of all shards, which has begun after the scan.
     pub fn new(cut: Stamp, ends: Ends) -> Passes<Ends> {
-        Passes { cut, ends, is_quiet: true }
+        Passes { cut, time: None, ends, is_first: true, is_quiet: true }
+    }
+
+    /// For a cut that rises until it covers all that was done by `time`. `starts` are the places at which the first pass begins.
+    pub fn up_to(time: WallMs, starts: Ends) -> Passes<Ends> {
+        Passes { time: Some(time), ..Passes::new(stamp_at(time, Stamp(0)), starts) }
+    }
+
+    pub fn cut(&self) -> Stamp {
+        self.cut
     }
 
     /// Where the pass before this one has ended.
@@ -56,13 +69,27 @@ impl<Ends> Passes<Ends> {
         &self.ends
     }
 
-    /// Takes a change that is new in this pass.
+    /// Takes a change that is new in this pass. Only those of the first pass raise the cut. Otherwise a node whose clock is behind
+    /// would raise it again and again.
     pub fn see(&mut self, change: &Change) {
+        if self.is_first {
+            self.include(change.wall, change.new.stamp);
+        }
         self.is_quiet &= change.new.stamp > self.cut;
     }
 
-    /// Ends a pass that has read all shards up to `ends`. Returns where the restore stops reading, or `None` if another pass is needed.
+    /// Raises the cut to a stamp that was reached at `wall`, unless that is after its time. Another pass is then needed, because
+    /// this one has judged its changes by the lower cut.
+    pub fn include(&mut self, wall: WallMs, stamp: Stamp) {
+        if self.time.is_some_and(|time| wall <= time) && stamp > self.cut {
+            self.cut = stamp;
+            self.is_quiet = false;
+        }
+    }
+
+    /// Ends a pass that has read all shards up to `ends`. Returns where the logs may be cut, or `None` if another pass is needed.
     pub fn finish(&mut self, ends: Ends) -> Option<Ends> {
+        self.is_first = false;
         let before = std::mem::replace(&mut self.ends, ends);
         std::mem::replace(&mut self.is_quiet, true).then_some(before)
     }

@@ -20,6 +20,7 @@ use crate::cli::client::Client;
 use crate::cli::history::shards::{ShardReader, drain, seek};
 use crate::cli::output::{CliError, Exit, note};
 use crate::cli::progress::{Progress, thousands};
+use crate::history::cut::Passes;
 use crate::proto::seek_history_request::Start;
 use crate::proto::{self, HistoryChange, HistoryPosition, KeyspaceInfo};
 use crate::types::ids::LogId;
@@ -117,40 +118,31 @@ fn last_saved<'a>(saver: &'a Saver<'_>, keyspace: &str, log: LogId) -> Option<&'
         .filter(|last| is_same_cluster && last.log == log && last.until.ms <= now())
 }
 
-/// Makes passes until one brings nothing up to the time `until`. Returns the readers that have all changes up to then.
+/// Makes passes until [`Passes`] needs no more. Returns the readers that have all changes up to the time `until`.
 async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>> {
-    let mut until = Moment::at(until);
+    // Each reader keeps its own positions.
+    let mut passes = Passes::up_to(until, ());
     for pass in 0..PASSES_MAX {
-        // Only the first pass raises the stamp. Otherwise a node whose clock is behind would raise it again and again.
-        let mut is_quiet = true;
-        let mut see = |changed_at, stamp| {
-            if pass == 0 {
-                until.include(changed_at, stamp);
-            }
-            is_quiet &= stamp > until.stamp;
-        };
         for mut reader in std::mem::take(&mut readers) {
             let read =
-                if pass == 0 { reader.first_pass(&mut see).await } else { reader.pass(&mut see).await };
+                if pass == 0 { reader.first_pass(&mut passes).await } else { reader.pass(&mut passes).await };
             match read {
                 Ok(()) => readers.push(reader),
                 Err(error) => reader.warn(&error.message),
             }
         }
         // The first pass has found where the changes begin, and they can't end before that.
-        readers.retain(|reader| reader.changes.after.ms < until.ms);
+        readers.retain(|reader| reader.changes.after.ms < until);
         // Nor can they end before a step of the clocks, whatever the dates before that step say.
-        let before = until;
         for Reader { changes, .. } in &readers {
-            until.include(changes.after.ms, changes.after.stamp);
+            passes.include(changes.after.ms, changes.after.stamp);
             for step in &changes.clock_steps {
-                until.include(step.to, step.stamp);
+                passes.include(step.to, step.stamp);
             }
         }
-        is_quiet &= until == before;
-        if is_quiet {
+        if passes.finish(()).is_some() {
             for reader in &mut readers {
-                reader.changes.until = until;
+                reader.changes.until = Moment { ms: until, stamp: passes.cut() };
             }
             return readers;
         }
@@ -187,13 +179,13 @@ impl Reader<'_> {
     ///
     /// If a volume is dropped meanwhile, it begins anew. It can't keep what it has read, because a key whose later changes were
     /// dropped would get an outdated image. It never passes the ends that were noted before the records were read (rule 18).
-    async fn first_pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
+    async fn first_pass(&mut self, passes: &mut Passes<()>) -> Result<(), CliError> {
         let saved = self.changes.after;
         let noted = self.next.clone();
         for beginning in 1.. {
             let read = async {
                 self.rewind(saved, &noted).await?;
-                self.pass(see).await
+                self.pass(passes).await
             };
             match read.await {
                 Ok(()) => break,
@@ -231,9 +223,9 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Drains all shards, and saves what is new in them. `see` gets the time and the stamp of each change. After an error
-    /// the positions are too far ahead, and the chain has no new event.
-    async fn pass(&mut self, see: &mut impl FnMut(WallMs, Stamp)) -> Result<(), CliError> {
+    /// Drains all shards, and saves what is new in them. After an error the positions are too far ahead, and the chain has no
+    /// new event.
+    async fn pass(&mut self, passes: &mut Passes<()>) -> Result<(), CliError> {
         let client = &self.saver.cluster.client;
         let name = &self.keyspace.name;
         let ends = patiently(async || drain(client, self.shards()).await).await?.positions;
@@ -261,7 +253,7 @@ impl Reader<'_> {
                 for change in changes {
                     let (key, change) = read_change(change)?;
                     let (key, sort) = (&key.partition_key()[..], &key.sort_key()[..]);
-                    see(change.wall, change.new.stamp);
+                    passes.see(&change);
                     for (changed_at, record) in recorder.records(key, sort, &change) {
                         writer
                             .push(Event { is_scanned: false, changed_at, key, sort, record: &record })

@@ -1,6 +1,6 @@
 //! Makes a backup whole (`src/quorum/whole/mod.rs`): collects the keys that transactions change while it is made, and saves them again.
 //!
-//! Invariant: each key that the nodes have named is in `due` or `noted`, until a later call has read it.
+//! `src/quorum/whole/rereads.rs` chooses the keys, and decides when the backup is whole. This file makes the calls and times the pauses.
 //!
 //! A pause lasts up to a second, and the backup gives up after ten of them. It is also not whole if a majority of a ledger partition
 //! has restarted or was down, if nodes have joined or left, if the cluster has run its very first transaction, or if the backup has
@@ -9,7 +9,7 @@
 //! Even with `--no-pause`, a backup aborts a transaction that has held a key for three seconds, as a write would. The transaction then
 //! tries again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
@@ -22,8 +22,12 @@ use super::cluster::{ASK_EVERY, Cluster};
 use super::save::Saver;
 use crate::backup::manifest::Saved;
 use crate::cli::output::{CliError, Op};
+use crate::machine::Machine as _;
 use crate::proto::{self, CatchUpState};
+use crate::quorum::whole::rereads::{Effect, Event, NotedKey, Rereads};
+use crate::types::ids::KeyspaceId;
 use crate::types::limits::{BACKUP_PAUSE_MAX, BATCH_ITEMS};
+use crate::types::time::Mono;
 
 /// How often the notes are fetched while keyspaces are saved. This also keeps the nodes from forgetting them.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -37,8 +41,6 @@ const REST: Duration = Duration::from_millis(500);
 const RETRY_FOR: Duration = Duration::from_secs(10);
 /// The memory for keys that wait to be read. It has room for about two million short ones.
 const KEYS_BYTES: usize = 256 << 20;
-/// The memory of such a key, without its bytes.
-const KEY_OVERHEAD: usize = 112;
 /// Records wait in memory up to this size, so that no file is written during a usual pause.
 const UNSAVED_BYTES: usize = 16 << 20;
 
@@ -67,24 +69,14 @@ impl fmt::Display for Split {
     }
 }
 
-/// A key with the id of its keyspace.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct NotedKey {
-    keyspace_id: u32,
-    key: Bytes,
-    sort: Bytes,
+/// It copies the bytes, because slices would keep whole messages in memory.
+fn key_of(noted: &proto::CatchUpKey) -> NotedKey {
+    let [key, sort] = [&noted.key, &noted.sort].map(|bytes| Bytes::copy_from_slice(bytes));
+    NotedKey { keyspace: KeyspaceId(noted.keyspace_id), key, sort }
 }
 
-impl NotedKey {
-    /// These are copies, because slices would keep whole messages in memory.
-    fn of(noted: &proto::CatchUpKey) -> NotedKey {
-        let [key, sort] = [&noted.key, &noted.sort].map(|bytes| Bytes::copy_from_slice(bytes));
-        NotedKey { keyspace_id: noted.keyspace_id, key, sort }
-    }
-
-    fn bytes(&self) -> usize {
-        KEY_OVERHEAD + self.key.len() + self.sort.len()
-    }
+fn wire_key(NotedKey { keyspace, key, sort }: NotedKey) -> proto::CatchUpKey {
+    proto::CatchUpKey { keyspace_id: keyspace.0, key, sort }
 }
 
 /// The notes of one backup.
@@ -94,10 +86,7 @@ pub struct CatchUp<'a> {
     cursor: Bytes,
     /// Whether the nodes keep notes. They don't if the cluster has never run a transaction.
     has_notes: bool,
-    /// The keys of the present pass, and those of the next one.
-    due: BTreeSet<NotedKey>,
-    noted: BTreeSet<NotedKey>,
-    key_bytes: usize,
+    rereads: Rereads,
     /// What was read again, in its order, by the id of the keyspace.
     unsaved: BTreeMap<u32, Vec<proto::Change>>,
     unsaved_bytes: usize,
@@ -118,15 +107,13 @@ impl<'a> CatchUp<'a> {
             keyspace_ids,
             cursor: Bytes::new(),
             has_notes: false,
-            due: BTreeSet::new(),
-            noted: BTreeSet::new(),
-            key_bytes: 0,
+            rereads: Rereads::new(BATCH_ITEMS),
             unsaved: BTreeMap::new(),
             unsaved_bytes: 0,
             is_unheard: false,
             split: None,
         };
-        match this.call(Vec::new(), 0).await {
+        match this.fetch().await {
             Ok(answer) => this.has_notes = answer.state() != CatchUpState::Unused,
             Err(split) => this.split = Some(split),
         }
@@ -189,10 +176,10 @@ impl<'a> CatchUp<'a> {
                 if self.pass(saver, saved, 0).await? {
                     return Ok(());
                 }
-                if !(FEW_KEYS..before).contains(&self.noted.len()) {
+                if !(FEW_KEYS..before).contains(&self.rereads.noted()) {
                     break;
                 }
-                before = self.noted.len();
+                before = self.rereads.noted();
             }
             // The pause begins at the end of its first pass.
             let mut ends = None;
@@ -210,36 +197,32 @@ impl<'a> CatchUp<'a> {
 
     /// Reads all keys that are noted so far. Returns whether the backup is whole now, or can't become so.
     async fn pass(&mut self, saver: &Saver<'_>, saved: &mut SavedById, pause: u32) -> Result<bool, CliError> {
-        self.due = std::mem::take(&mut self.noted);
-        self.due.retain(|noted| saved.contains_key(&noted.keyspace_id));
-        self.key_bytes = self.due.iter().map(NotedKey::bytes).sum();
-        while self.split.is_none() {
-            let key = |noted: &NotedKey| {
-                let NotedKey { keyspace_id, key, sort } = noted.clone();
-                proto::CatchUpKey { keyspace_id, key, sort }
-            };
-            let read = self.due.iter().take(BATCH_ITEMS).map(key).collect();
-            // An earlier pause would run out during the reads.
-            let pause = if self.due.len() <= BATCH_ITEMS { pause } else { 0 };
-            let has_read_all = self.noted.is_empty();
-            match self.call(read, pause).await {
-                Ok(answer) if self.due.is_empty() => {
-                    let is_quiet = matches!(answer.state(), CatchUpState::Quiet | CatchUpState::Unused);
-                    self.is_unheard = !is_quiet && answer.noted.is_empty();
-                    if self.is_unheard {
+        let mut event = Event::Begin(saved.keys().copied().map(KeyspaceId).collect());
+        loop {
+            let effect = self.step(event).expect("each event of a pass has an effect");
+            if self.unsaved_bytes >= UNSAVED_BYTES && effect != Effect::Whole {
+                self.save_unsaved(saver, saved).await?;
+            }
+            let read = match effect {
+                _ if self.split.is_some() => return Ok(true),
+                Effect::Whole => return Ok(true),
+                Effect::Behind { is_unheard } => {
+                    self.is_unheard = is_unheard;
+                    if is_unheard {
                         sleep(ASK_EVERY).await;
                     }
-                    if self.unsaved_bytes < UNSAVED_BYTES || (is_quiet && has_read_all) {
-                        return Ok(is_quiet && has_read_all);
-                    }
-                    return self.save_unsaved(saver, saved).await.map(|()| false);
+                    return Ok(false);
                 }
-                Ok(_) if self.unsaved_bytes >= UNSAVED_BYTES => self.save_unsaved(saver, saved).await?,
-                Ok(_) => {}
-                Err(split) => self.split = Some(split),
+                Effect::Read { keys, is_last } => self.read(keys, if is_last { pause } else { 0 }).await,
+            };
+            match read {
+                Ok(answered) => event = answered,
+                Err(split) => {
+                    self.split = Some(split);
+                    return Ok(true);
+                }
             }
         }
-        Ok(true)
     }
 
     async fn save_unsaved(&mut self, saver: &Saver<'_>, saved: &mut SavedById) -> Result<(), CliError> {
@@ -256,7 +239,7 @@ impl<'a> CatchUp<'a> {
                 sleep(FETCH_EVERY).await;
             }
             has_more = false;
-            match self.call(Vec::new(), 0).await {
+            match self.fetch().await {
                 Ok(answer) => has_more = answer.noted.len() >= FEW_KEYS,
                 // The notes may outlast this trouble.
                 Err(Split::Failed(_)) => {}
@@ -274,7 +257,40 @@ impl<'a> CatchUp<'a> {
         }
     }
 
-    /// Makes one call, and takes its records and keys.
+    /// Passes an event to the machine, and returns its effect.
+    fn step(&mut self, event: Event) -> Option<Effect> {
+        let mut effects = Vec::new();
+        self.rereads.step(Mono(0), event, &mut effects);
+        if self.rereads.bytes() > KEYS_BYTES {
+            self.split = Some(Split::TooManyKeys);
+        }
+        effects.pop()
+    }
+
+    /// Makes a call that reads nothing, and notes its keys.
+    async fn fetch(&mut self) -> Result<proto::CatchUpResponse, Split> {
+        let answer = self.call(Vec::new(), 0).await?;
+        self.step(Event::Noted(answer.noted.iter().map(key_of).collect()));
+        Ok(answer)
+    }
+
+    /// Makes a call that reads keys, and keeps their records.
+    async fn read(&mut self, keys: Vec<NotedKey>, pause: u32) -> Result<Event, Split> {
+        let answer = self.call(keys.into_iter().map(wire_key).collect(), pause).await?;
+        let is_quiet = matches!(answer.state(), CatchUpState::Quiet | CatchUpState::Unused);
+        let mut read = Vec::new();
+        for proto::CatchUpRecord { key, record } in answer.records {
+            let Some(due) = key.as_ref().map(key_of).filter(|key| self.rereads.is_due(key)) else { continue };
+            self.unsaved_bytes += due.bytes() + record.len();
+            let NotedKey { keyspace, key, sort } = due.clone();
+            let change = proto::Change { key, sort, record, ..Default::default() };
+            self.unsaved.entry(keyspace.0).or_default().push(change);
+            read.push(due);
+        }
+        Ok(Event::Answered { read, noted: answer.noted.iter().map(key_of).collect(), is_quiet })
+    }
+
+    /// Makes one call, and moves the cursor behind its keys.
     async fn call(
         &mut self,
         read: Vec<proto::CatchUpKey>,
@@ -282,7 +298,7 @@ impl<'a> CatchUp<'a> {
     ) -> Result<proto::CatchUpResponse, Split> {
         let request = &proto::CatchUpRequest { read, pause, ..self.request() };
         let until = Instant::now() + RETRY_FOR;
-        let mut answer = loop {
+        let answer = loop {
             match self.cluster.routed.call(Op::Read, |attempt| send(attempt, request)).await {
                 Ok(answer) => break answer,
                 Err(error) if error.code == Code::Unimplemented => {
@@ -293,22 +309,8 @@ impl<'a> CatchUp<'a> {
             }
         };
         self.cursor = Bytes::copy_from_slice(&answer.cursor);
-        for proto::CatchUpRecord { key, record } in answer.records.drain(..) {
-            let Some(read) = key.and_then(|key| self.due.take(&NotedKey::of(&key))) else { continue };
-            self.key_bytes -= read.bytes();
-            self.unsaved_bytes += read.bytes() + record.len();
-            let change = proto::Change { key: read.key, sort: read.sort, record, ..Default::default() };
-            self.unsaved.entry(read.keyspace_id).or_default().push(change);
-        }
-        for noted in answer.noted.iter().map(NotedKey::of) {
-            let bytes = noted.bytes();
-            if !self.due.contains(&noted) && self.noted.insert(noted) {
-                self.key_bytes += bytes;
-            }
-        }
         match answer.state() {
             CatchUpState::Lost => Err(Split::Lost),
-            _ if self.key_bytes > KEYS_BYTES => Err(Split::TooManyKeys),
             CatchUpState::Behind | CatchUpState::Quiet | CatchUpState::Unused => Ok(answer),
         }
     }

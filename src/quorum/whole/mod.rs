@@ -20,8 +20,8 @@
 //! 5. **A node counts only while the ledger has the owners that it had at the beginning.** New owners commit without the old ones.
 //! 6. **A pause ends by itself, and so does each wait in it.** Only progress depends on it, so a node that misses it can't make a backup wrong.
 //!
-//! [`notes`] is the part of a replica, and [`census`] decides. `src/node/requests/feed/catch_up.rs` drives them for
-//! `src/cli/backup/whole.rs`, and `src/node/consensus/holds.rs` has rule 1.
+//! [`notes`] is the part of a replica, and [`census`] judges their answers. `src/node/requests/feed/catch_up.rs` drives both.
+//! [`rereads`] decides when the backup is whole, and `src/cli/backup/whole.rs` drives it. `src/node/consensus/holds.rs` has rule 1.
 //!
 //! Caveats:
 //! - Rule 1 waits only for the first hold that a read meets, because a busy key is always held. A later hold was taken during the read,
@@ -32,3 +32,4 @@
 
 pub mod census;
 pub mod notes;
+pub mod rereads;

@@ -13,6 +13,7 @@ mod acceptor;
 mod background;
 mod cas;
 mod consent;
+mod cut;
 mod feed;
 mod filer;
 mod founding;
@@ -149,7 +150,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 42] = [
+const MACHINES: [(&str, Begin); 44] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -187,6 +188,8 @@ const MACHINES: [(&str, Begin); 42] = [
     ("reader", holds::reader),
     ("census", whole::census),
     ("notes", whole::notes),
+    ("rereads", whole::rereads),
+    ("passes", cut::passes),
     ("feed", feed::feed),
     ("filer", filer::filer),
     ("lookup", feed::lookup),

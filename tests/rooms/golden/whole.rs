@@ -2,10 +2,13 @@
 //!
 //! `round n1=a,b n2= n3=forgot` has the answers of three nodes, and `n1=moved` is one under newer owners. `owners=` has the ledger's lists
 //! by the map of the backup's node, and `epoch=` their epoch. The key `x` is in a keyspace that the backup does not save.
+//!
+//! `quiet read=a noted=b` and `behind` are answers to the calls of a pass, each of which reads two keys at most.
 
 use quoral::quorum::transaction::ledger::Participant;
 use quoral::quorum::whole::census::{Census, Finding, Noted, Round, Voters};
 use quoral::quorum::whole::notes::{Notes, NotesId, Order};
+use quoral::quorum::whole::rereads::{Effect, Event, NotedKey, Rereads};
 use quoral::types::ids::MapVersion;
 use quoral::types::key::Key;
 
@@ -49,6 +52,37 @@ fn round(words: &[&str]) -> Round {
 pub fn census(_: &[&str]) -> Box<dyn Scripted> {
     let effect = |Finding { keys, verdict }: &Finding| format!("{verdict:?}, read {}", show_keys(keys));
     Script::boxed(round, effect, Census::new(ID))
+}
+
+fn noted_keys(text: Option<&String>) -> Vec<NotedKey> {
+    let noted = |Participant { keyspace, key }| NotedKey {
+        keyspace,
+        key: key.partition_key().clone(),
+        sort: key.sort_key().clone(),
+    };
+    text.into_iter().flat_map(|text| keys(text)).map(noted).collect()
+}
+
+pub fn rereads(_: &[&str]) -> Box<dyn Scripted> {
+    let event = |words: &[&str]| {
+        let [read, noted] = ["read", "noted"].map(|name| noted_keys(options(words).get(name)));
+        match words[0] {
+            "pass" => Event::Begin([KeyspaceId(1)].into()),
+            "fetched" => Event::Noted(noted),
+            verdict @ ("quiet" | "behind") => Event::Answered { read, noted, is_quiet: verdict == "quiet" },
+            _ => panic!("no event of rereads: {words:?}"),
+        }
+    };
+    let effect = |effect: &Effect| match effect {
+        Effect::Read { keys, is_last } => {
+            let names = Vec::from_iter(keys.iter().map(|one| one.key.escape_ascii().to_string()));
+            format!("call with [{}]{}", names.join(","), if *is_last { ", the last" } else { "" })
+        }
+        Effect::Whole => "whole".into(),
+        Effect::Behind { is_unheard: false } => "not whole".into(),
+        Effect::Behind { is_unheard: true } => "not whole, and too few have answered".into(),
+    };
+    Script::boxed(event, effect, Rereads::new(2))
 }
 
 pub fn notes(_: &[&str]) -> Box<dyn Scripted> {

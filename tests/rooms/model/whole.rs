@@ -1,6 +1,6 @@
 //! A backup beside up to two transactions in a row on two keys (`src/quorum/whole/mod.rs`).
 //!
-//! The notes and the census are the real ones. The ledger has three replicas, which are alike, so the backup hears only the first two.
+//! The notes, the census and the rereads are the real ones. The ledger has three replicas, which are alike, so the backup hears only the first two.
 //! One of these may be restarted, or the ledger may get new owners of which the backup's node never hears. No transaction obeys a
 //! pause, because safety must not depend on it.
 //!
@@ -13,6 +13,7 @@ use quoral::machine::Machine as _;
 use quoral::quorum::transaction::ledger::Participant;
 use quoral::quorum::whole::census::{Census, Noted, Round, Verdict, Voters};
 use quoral::quorum::whole::notes::{Notes, NotesId, Order};
+use quoral::quorum::whole::rereads::{Effect, Event, NotedKey, Rereads};
 use quoral::types::ids::{KeyspaceId, MapVersion, NodeId};
 use quoral::types::key::Key;
 use quoral::types::time::Mono;
@@ -82,7 +83,10 @@ struct Backup {
     census: Census,
     /// Those of the round that is running.
     answers: BTreeMap<NodeId, Option<Noted>>,
+    rereads: Rereads,
+    /// The keys of the running call that it has not read yet, and those that it has.
     due: [bool; 2],
+    read: [bool; 2],
     /// The number of transactions in the last event of each key.
     saved: [u8; 2],
     verdict: Option<Verdict>,
@@ -92,6 +96,10 @@ fn participant(key: &'static str) -> Participant {
     Participant { keyspace: KEYSPACE, key: Key::new(key, "").expect("a key") }
 }
 
+fn noted_key(key: &'static str) -> NotedKey {
+    NotedKey { keyspace: KEYSPACE, key: key.into(), sort: "".into() }
+}
+
 fn begin() -> Order {
     Order::Begin([KEYSPACE].into())
 }
@@ -99,8 +107,9 @@ fn begin() -> Order {
 impl Start for Setup {
     type World = Backup;
 
+    /// The first pass stands for the backup's scan.
     fn start(self) -> Backup {
-        Backup {
+        let mut backup = Backup {
             setup: self,
             keys: [0; 2],
             votes: Default::default(),
@@ -108,10 +117,15 @@ impl Start for Setup {
             has_restarted: false,
             census: Census::new(ID),
             answers: BTreeMap::new(),
-            due: [true; 2],
+            rereads: Rereads::new(KEYS.len()),
+            due: [false; 2],
+            read: [false; 2],
             saved: [0; 2],
             verdict: None,
-        }
+        };
+        backup.tell(Event::Noted(KEYS.map(noted_key).into()));
+        backup.tell(Event::Begin([KEYSPACE].into()));
+        backup
     }
 }
 
@@ -199,13 +213,30 @@ impl Backup {
             &mut effects,
         );
         let finding = effects.pop().expect("each round has a finding");
-        self.verdict = match finding.verdict {
-            Verdict::Quiet if self.due == [false; 2] => Some(Verdict::Quiet),
-            Verdict::Quiet | Verdict::Behind => None,
-            Verdict::Lost => Some(Verdict::Lost),
-        };
+        let was_read = std::mem::take(&mut self.read);
+        let (mut read, mut noted) = (Vec::new(), Vec::new());
         for (at, key) in KEYS.into_iter().enumerate() {
-            self.due[at] |= finding.keys.contains(&participant(key)) && !self.has(Bug::KeysUnread);
+            if was_read[at] {
+                read.push(noted_key(key));
+            }
+            if finding.keys.contains(&participant(key)) && !self.has(Bug::KeysUnread) {
+                noted.push(noted_key(key));
+            }
+        }
+        match finding.verdict {
+            Verdict::Lost => self.verdict = Some(Verdict::Lost),
+            verdict => self.tell(Event::Answered { read, noted, is_quiet: verdict == Verdict::Quiet }),
+        }
+    }
+
+    fn tell(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.rereads.checked_step(Mono(0), event, &mut effects);
+        match effects.pop() {
+            Some(Effect::Read { keys, .. }) => self.due = KEYS.map(|key| keys.contains(&noted_key(key))),
+            Some(Effect::Whole) => self.verdict = Some(Verdict::Quiet),
+            Some(Effect::Behind { .. }) => self.tell(Event::Begin([KEYSPACE].into())),
+            None => {}
         }
     }
 
@@ -225,6 +256,7 @@ impl Backup {
             next.push(self.after(|world| {
                 world.saved[key] = (self.keys[key] + u8::from(!self.is_undecided(key))) / 2;
                 world.due[key] = false;
+                world.read[key] = true;
             }));
         }
         for at in (0..2).filter(|at| !self.replicas[*at].has_begun) {
