@@ -13,8 +13,7 @@ use bytes::Buf as _;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
-use tonic_prost::ProstEncoder;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use self::Unit::{Bytes, Elements, Numbers};
 use crate::{Answers, Operations};
@@ -45,6 +44,8 @@ const REPORTED: usize = 256;
 const LISTED: usize = 4 << 20;
 /// An entry with at most this many bytes is within all limits. Most puts and gets are spared the counting by this.
 const SHORT_ENTRY_BYTES: usize = 2 * TREE_NODES;
+/// A stream keeps a buffer of up to this many bytes for its next messages. The buffer of a larger message is freed.
+pub const KEPT_BUFFER_BYTES: usize = 4 << 20;
 
 /// What is counted of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,20 +146,38 @@ impl<T, U> Default for CountedLists<T, U> {
 impl<T: Message + 'static, U: Message + Default + 'static> Codec for CountedLists<T, U> {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = ExactEncoder<T>;
     type Decoder = CountingDecoder<U>;
 
-    fn encoder(&mut self) -> ProstEncoder<T> {
-        ProstEncoder::new(BufferSettings::default())
+    fn encoder(&mut self) -> ExactEncoder<T> {
+        ExactEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> CountingDecoder<U> {
-        CountingDecoder(PhantomData)
+        CountingDecoder { large: None, message: PhantomData }
+    }
+}
+
+/// Makes room for the whole message first. Otherwise the field behind a large record would double the buffer, and copy it.
+pub struct ExactEncoder<T>(PhantomData<T>);
+
+impl<T: Message> Encoder for ExactEncoder<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.reserve(message.encoded_len());
+        message.encode_raw(buffer);
+        Ok(())
     }
 }
 
 /// Its errors have the same codes as those of [`crate::codec::BoundedDecoder`].
-pub struct CountingDecoder<U>(PhantomData<U>);
+pub struct CountingDecoder<U> {
+    /// The last message, if it was large. While this refers to its buffer, tonic can't use that again, and begins a small one.
+    large: Option<bytes::Bytes>,
+    message: PhantomData<U>,
+}
 
 impl<U: Message + Default + 'static> Decoder for CountingDecoder<U> {
     type Item = U;
@@ -166,6 +185,7 @@ impl<U: Message + Default + 'static> Decoder for CountingDecoder<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let bytes = buffer.copy_to_bytes(buffer.remaining());
+        self.large = (bytes.len() > KEPT_BUFFER_BYTES).then(|| bytes.clone());
         if TypeId::of::<U>() == TypeId::of::<Operations>() {
             OPERATIONS.check(&bytes)?;
         } else if TypeId::of::<U>() == TypeId::of::<Answers>() {

@@ -28,18 +28,21 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
 use tonic::transport::{Channel, Endpoint};
+use tower::util::MapRequest;
 
 use self::outbox::{Envelope, OperationStream, Outbox};
 use self::waiter::{End, Waiter};
 pub use self::waiter::{Heard, NoAnswer};
-use super::checksum;
 use super::messages::PeerRequest;
 use super::messages::frames::{self, Head};
 use super::messages::hello::{Hello, HelloRefusal, Preamble, Release, Welcome};
 use super::messages::offers::Offer;
 use super::messages::records::FetchAnswer;
 use super::messages::status::Ping;
+use super::{buffers, checksum};
 use crate::canary::{self, Canary};
 use crate::mailbox::Mailbox;
 use crate::net::transport::{Connection, Network};
@@ -446,8 +449,11 @@ impl PeerLink {
     }
 }
 
-fn client(channel: Channel) -> PeerClient<Channel> {
-    PeerClient::new(channel)
+type Shrink = fn(Request<Body>) -> Request<Body>;
+
+fn client(channel: Channel) -> PeerClient<MapRequest<Channel, Shrink>> {
+    let shrink: Shrink = |request| request.map(buffers::shrinking);
+    PeerClient::new(MapRequest::new(channel, shrink))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

@@ -32,6 +32,7 @@
 //! the receiver itself was frozen. One case can't be detected: monotonic clocks stand still while a machine is
 //! suspended.
 
+pub mod buffers;
 mod checksum;
 mod limits;
 pub mod link;
