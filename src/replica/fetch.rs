@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::stored::{self, Damage, LoadError, RecordState};
 use crate::storage::Storage;
 use crate::types::ids::RequestId;
-use crate::version::codec;
 use crate::version::record::{Digest, LwwOrder, Record};
+use crate::version::{codec, large};
 
 /// A record that this node has stored.
 #[derive(Debug, Clone)]
@@ -68,7 +68,8 @@ fn fetch_with(
     bytes.advance(start);
     // The value of an `lww` record stays where it is.
     let lww = if codec::lww_order(&bytes).is_some() { codec::decode_lww(&bytes)? } else { None };
-    let record = lww.map_or_else(|| decode(&bytes), |version| Ok(Record::Lww(version)))?;
+    let record =
+        lww.map_or_else(|| large::sharing(&bytes, || decode(&bytes)), |version| Ok(Record::Lww(version)))?;
     Ok(Some(Copy { record: Arc::new(record), bytes }))
 }
 

@@ -30,6 +30,7 @@ use crate::types::key::Key;
 use crate::types::limits::{INDEX_KEY_BYTES, INDEX_STEP, QUERY_LISTED_BYTES, SWEEP_BYTES, SWEEP_RANGES};
 use crate::types::time::WallMs;
 use crate::version::entries::entry;
+use crate::version::large;
 use crate::version::record::Record;
 use crate::version::terms::{Indexed, Terms};
 
@@ -157,7 +158,7 @@ pub fn changes(storage: &dyn Storage, is_stored: IsStored<'_>, modes: &Modes, ba
             continue;
         }
         let new = match write {
-            Write::Put(storage_key, value) => stored::slot(storage_key, value),
+            Write::Put(storage_key, value) => large::sharing(value, || stored::slot(storage_key, value)),
             Write::Delete(_) => Ok(RecordState::Nothing),
         };
         if let (Some(id), Ok(new)) = (modes.hidden_index(keyspace), &new) {

@@ -15,6 +15,7 @@ use super::cas::receipts::Receipts;
 use super::cas::version::{CasBallot, CasVersion};
 use super::dvv::{Context, Dot};
 use super::hlc::Stamp;
+use super::large;
 use super::record::{LwwOrder, LwwVersion, Payload, Record};
 use crate::types::error::Invalid;
 use crate::types::hash;
@@ -65,7 +66,7 @@ pub fn encode(marker: u8, body: &impl Serialize) -> Vec<u8> {
 fn append(marker: u8, body: &impl Serialize, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.extend([marker, FORMAT_VERSION]);
     // Encoding can't fail: a Vec grows as needed, and serializing these types never returns an error.
-    postcard::to_extend(body, bytes).expect("a Vec takes any serializable body")
+    postcard::to_io(body, bytes).expect("a Vec takes any serializable body")
 }
 
 fn decode<'a, T: Deserialize<'a>>(what: &'static str, marker: u8, bytes: &'a [u8]) -> Result<T, BadBytes> {
@@ -93,7 +94,8 @@ pub fn encode_record_after(head: &[u8], record: &Record) -> Vec<u8> {
     // unreadable.
     assert!(record.versions() > 0, "a record without a version can't be decoded again");
     // A buffer that grows would copy the values again.
-    let mut bytes = Vec::with_capacity(head.len() + record.payload_bytes() + OTHER_BYTES);
+    let values = record.payload_bytes();
+    let mut bytes = Vec::with_capacity(head.len() + large::room_for(record, values, values) + OTHER_BYTES);
     bytes.extend_from_slice(head);
     append(RECORD_MARKER, record, bytes)
 }

@@ -34,6 +34,7 @@
 //! The files: [`dvv`] has dots and contexts, [`hlc`] the clock for stamps, [`record`] the records and their
 //! merge, [`codec`] their encoded form, [`session`] the tokens with which a client reads its own writes, and
 //! [`median`] compares the wall clocks of the cluster. [`terms`] and [`entries`] are what an index makes of a value.
+//! [`large`] spares large values their copies.
 
 pub mod cas;
 pub mod codec;
@@ -42,6 +43,7 @@ pub mod entries;
 pub mod fingerprint;
 pub mod folding;
 pub mod hlc;
+pub mod large;
 pub mod median;
 pub mod payload;
 pub mod record;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Payload {
     /// A value.
-    Value(Bytes),
+    Value(#[serde(deserialize_with = "super::large::value")] Bytes),
     /// A tombstone: the write was a delete.
     Tombstone,
 }

@@ -24,12 +24,17 @@ use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::program_reply::ProgramReply;
 use crate::version::cas::receipts::{Obstacle, Outcome};
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
-use crate::version::codec;
 use crate::version::record::Payload;
+use crate::version::{codec, large};
 use crate::wire::failure::failure_of_forward;
 
 pub(super) fn encode(body: &impl Serialize) -> Bytes {
-    postcard::to_extend(body, Vec::with_capacity(256)).expect("a Vec takes any body").into()
+    encode_with_values(body, 0)
+}
+
+fn encode_with_values(body: &impl Serialize, value_bytes: usize) -> Bytes {
+    let room = Vec::with_capacity(large::room_for(body, value_bytes, 256));
+    postcard::to_io(body, room).expect("a Vec takes any body").into()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PeerRefusal> {
@@ -41,7 +46,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PeerRefusal> {
 
 fn read_answer<T: DeserializeOwned>(answer: answer::Kind) -> Option<T> {
     let answer::Kind::Cas(bytes) = answer else { return None };
-    decode(&bytes).ok()
+    large::sharing(&bytes, || decode(&bytes)).ok()
 }
 
 /// The two phases of Paxos.
@@ -63,7 +68,8 @@ impl Motion {
         annex: Option<Arc<Annex>>,
         terms: Option<Terms>,
     ) -> Result<Motion, PeerRefusal> {
-        let record = codec::decode_record(&body).map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
+        let record = large::sharing(&body, || codec::decode_record(&body));
+        let record = record.map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
         let version = record.cas().map_err(|bad| PeerRefusal::bad_request(bad.to_string()))?;
         Ok(Motion::Accept(version.clone(), body, annex, terms))
     }
@@ -106,7 +112,9 @@ impl PeerRequest for AskAcceptor {
     }
 
     fn write_answer((): (), response: Response) -> answer::Kind {
-        answer::Kind::Cas(encode(&response))
+        let value_bytes =
+            if let Response::Promised(Some(version)) = &response { version.register.bytes() } else { 0 };
+        answer::Kind::Cas(encode_with_values(&response, value_bytes))
     }
 
     fn read_answer((): (), answer: answer::Kind) -> Option<Response> {
@@ -186,8 +194,8 @@ pub struct Propose {
 }
 
 impl Propose {
-    pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &[u8]) -> Result<Propose, PeerRefusal> {
-        let (command, timeout): (Command, Duration) = decode(body)?;
+    pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &Bytes) -> Result<Propose, PeerRefusal> {
+        let (command, timeout): (Command, Duration) = large::sharing(body, || decode(body))?;
         // A command has up to two values: the new one, and that of its condition. A page of a history may have two values and an outbox.
         let checked = Invalid::check_max("command", command.bytes(), 4 * VALUE_BYTES_MAX, "bytes");
         checked.map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
@@ -240,12 +248,16 @@ impl PeerRequest for Propose {
     }
 
     fn into_wire(self) -> proto::Operation {
-        on_key(self.keyspace, &self.key, operation::Kind::Propose(encode(&(self.command, self.timeout))))
+        let body = encode_with_values(&(&self.command, self.timeout), self.command.bytes());
+        on_key(self.keyspace, &self.key, operation::Kind::Propose(body))
     }
 
     fn write_answer(_: bool, answer: Self::Answer) -> answer::Kind {
         match answer {
-            Ok(decision) => answer::Kind::Cas(encode(&SentDecision::of(decision))),
+            Ok(decision) => {
+                let sent = SentDecision::of(decision);
+                answer::Kind::Cas(encode_with_values(&sent, sent.found.bytes()))
+            }
             Err(failure) => forward::failed(&failure),
         }
     }

@@ -295,6 +295,8 @@ impl Segment {
             buffer.extend_from_slice(key);
             if let Some(value) = value {
                 buffer.extend_from_slice(&length(value));
+                // Without some spare room, the next write after a large value would double the buffer.
+                buffer.reserve(value.len() + value.len() / 64);
                 buffer.extend_from_slice(value);
             }
         }

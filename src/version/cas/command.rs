@@ -81,7 +81,7 @@ impl Addition {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Mutation {
     /// The time to live begins anew.
-    Put(Bytes),
+    Put(#[serde(deserialize_with = "crate::version::large::value")] Bytes),
     /// A put that keeps the time of expiry of the value that it replaces.
     Update(Bytes),
     /// Writes a tombstone, also if the key is absent.

@@ -137,12 +137,12 @@ impl Draft {
                 self.receipts.recall(*id)
             }
             Command::Trim(trim) => {
-                self.is_changed |= self.register.trim(*trim);
-                return CommandResult {
-                    outcome: Ok(Outcome::Unchanged),
-                    found: self.register.clone(),
-                    reply: None,
-                };
+                let is_trimmed = self.register.trim(*trim);
+                self.is_changed |= is_trimmed;
+                // The filer needs the value only as the new image of a change that is left.
+                let is_done = is_trimmed && self.register.outbox.is_none();
+                let found = if is_done { Register::ABSENT } else { self.register.clone() };
+                return CommandResult { outcome: Ok(Outcome::Unchanged), found, reply: None };
             }
         };
         // Without a version of this process, the pinned receipts would never grow old.

@@ -169,6 +169,15 @@ impl Watched {
 }
 
 #[test]
+fn a_trim_sends_the_value_back_only_while_a_change_is_left() {
+    let mut key = Key::written_twice(100);
+    let mut changes = key.register().changes(LOG);
+    let first = Command::Trim(Trim { log: LOG, up_to: changes.remove(0).new.stamp });
+    assert_eq!(key.run(OPEN, first).found.changes(LOG), changes);
+    assert_eq!((key.run(OPEN, TRIM_ALL).found.bytes(), key.register().bytes()), (0, 100));
+}
+
+#[test]
 fn whatever_runs_the_changes_form_a_chain_that_replays_to_the_register() {
     let mut origins = std::collections::HashSet::new();
     for (seed, mut random) in seeds(100) {
