@@ -130,6 +130,10 @@ pub struct Filer {
     /// The changes that wait for a page. Each key has at least one.
     gathered: VecDeque<(Key, Vec<Change>)>,
     gathered_bytes: usize,
+    /// The size of the changes in the page that is being written.
+    page_bytes: usize,
+    /// The size of each key's changes, from their read to their trim. It is about that of the key's record.
+    record_bytes: BTreeMap<Key, usize>,
     /// The size of the largest recent read.
     usual_bytes: usize,
     /// No page begins before this time, unless it is full.
@@ -159,6 +163,8 @@ impl Filer {
             untrimmed: BTreeMap::new(),
             gathered: VecDeque::new(),
             gathered_bytes: 0,
+            page_bytes: 0,
+            record_bytes: BTreeMap::new(),
             usual_bytes: OUTBOX_BYTES.min(limits.read_bytes / 8),
             gather_until: Mono(0),
             pause: limits.pause,
@@ -176,6 +182,16 @@ impl Filer {
             active_bytes: active_bytes / parts,
             own_keys: own_keys.div_ceil(parts),
         });
+    }
+
+    /// The size of the changes that wait for a page, or are in the one that is being written. They need no other read to be filed.
+    pub fn held_bytes(&self) -> usize {
+        self.gathered_bytes + self.page_bytes
+    }
+
+    /// How many bytes the trim of this key will move. `None` if the filer has not read the key since its last search.
+    pub fn record_bytes(&self, key: &Key) -> Option<usize> {
+        self.record_bytes.get(key).copied()
     }
 
     /// Takes the last step of the clocks. The next page begins that era.
@@ -236,6 +252,7 @@ impl Filer {
             return self.lanes.end_void(key);
         }
         let was_filed = self.untrimmed.remove(&key).is_some();
+        self.record_bytes.remove(&key);
         let bytes = bytes_of(&key, &changes);
         self.usual_bytes = bytes.max(self.usual_bytes - self.usual_bytes.div_ceil(8));
         if changes.is_empty() {
@@ -243,6 +260,7 @@ impl Filer {
             self.lanes.end_empty(key);
         } else if self.lanes.end_with_changes(&key, was_filed) {
             self.gathered_bytes += bytes;
+            self.record_bytes.insert(key.clone(), bytes);
             self.gathered.push_back((key, changes));
         }
     }
@@ -251,6 +269,7 @@ impl Filer {
         let Phase::Appending(end, filed) = std::mem::replace(&mut self.phase, Phase::Searching) else {
             unreachable!("only a page that is being written has an outcome")
         };
+        self.page_bytes = 0;
         for (key, stamp) in filed {
             if is_written {
                 self.waiters.note_filed(&key);
@@ -265,6 +284,7 @@ impl Filer {
         // Rule 4: a rival may have filed some of this.
         self.lanes.void_calls();
         self.gathered_bytes = 0;
+        self.record_bytes.clear();
         for (key, _) in self.gathered.drain(..) {
             self.lanes.call_again(key);
         }
@@ -306,6 +326,7 @@ impl Filer {
             }
         }
         self.gathered_bytes -= bytes;
+        self.page_bytes = bytes;
         self.gather_until = now + self.limits.gather;
         self.phase = Phase::Appending(End::after(end.next, &page), filed);
         effects.push(Effect::Append(end.next, page));
@@ -377,5 +398,8 @@ impl Machine for Filer {
         assert!(knows_end || self.gathered.is_empty(), "a read would be older than the last page");
         let bytes: usize = self.gathered.iter().map(|(key, changes)| bytes_of(key, changes)).sum();
         assert_eq!(bytes, self.gathered_bytes, "the bound of the memory would drift");
+        let is_appending = matches!(self.phase, Phase::Appending(..));
+        assert!(is_appending || self.page_bytes == 0, "a search would wait for the filer's own memory");
+        assert!(self.record_bytes.keys().all(|key| self.lanes.is_active(key)), "a size would stay for ever");
     }
 }

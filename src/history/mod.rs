@@ -36,6 +36,9 @@
 //! 11. **To switch a history on for existing data**, all nodes take the map, and a fence follows. Then a scan of all copies writes
 //!     each key anew in which they differ. Otherwise an old undecided write could take effect unlogged. The window begins when that is
 //!     done and a majority has built the hidden index. Otherwise a time in the window could not be restored yet.
+//! 12. **All histories of a node share one budget of memory.** A record or a page counts from the moment at which it is read, and a
+//!     filer's changes until their page is written. Nothing waits for memory while it holds some that others need
+//!     (`src/node/history/memory.rs`). Otherwise a backlog of large values would take the node down, and again after its restart.
 //!
 //! Why no closed timestamps, as in CockroachDB or TiKV? They need a leader. Here the version of a minority can be decided much
 //! later, below any time that was closed.
@@ -48,8 +51,8 @@
 //!   as long as it can be restored (`src/ring/kept.rs`).
 //! - While the partition of its next page lacks a majority or room, a shard files nothing. Writes of a key are throttled once its
 //!   outbox is full. Only seals may use the reserve of a full disk, so that volumes can still be dropped.
-//! - The busy filers of a node share their memory, but that is no strict bound. Each may still have four reads, a page, and the keys of
-//!   its waiting callers.
+//! - The budget counts what a node reads and files itself. As a replica it answers other nodes as it does for any get or write, and
+//!   the answer to a client belongs to its request. While large changes use the budget up, the small ones of other logs wait too.
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.
 
 pub mod cut;

@@ -18,6 +18,8 @@ use crate::types::log_position::{PageId, Shard};
 use crate::types::time::WallMs;
 use crate::version::cas::outbox::{Change, Image, Origin};
 use crate::version::hlc::Stamp;
+use crate::version::large;
+use crate::version::payload::Payload;
 
 /// The first byte of an encoded page.
 const FORMAT: u8 = 1;
@@ -99,6 +101,16 @@ impl Page {
         owed
     }
 
+    /// The page with empty values, for those who need only its keys, stamps and times.
+    pub fn outline(mut self) -> Page {
+        for image in self.changes.iter_mut().flat_map(|(_, change)| [&mut change.old, &mut change.new]) {
+            if let Payload::Value(value) = &mut image.payload {
+                *value = Bytes::new();
+            }
+        }
+        self
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut changes = Vec::with_capacity(self.changes.len());
         let mut before: Option<(&Key, &Image)> = None;
@@ -117,7 +129,10 @@ impl Page {
         let Page { greatest_stamp, era, greatest_wall, is_seal, .. } = *self;
         let untrimmed = Cow::Borrowed(&self.untrimmed[..]);
         let stored = StoredPage { is_seal, greatest_stamp, era, greatest_wall, untrimmed, changes };
-        postcard::to_extend(&stored, vec![FORMAT]).expect("a vector takes any bytes").into()
+        let values = self.changes.iter().map(|(_, change)| change.old.bytes() + change.new.bytes()).sum();
+        let mut bytes = Vec::with_capacity(1 + large::room_for(&stored, values, values));
+        bytes.push(FORMAT);
+        postcard::to_io(&stored, bytes).expect("a vector takes any bytes").into()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Page, BadPage> {

@@ -12,6 +12,7 @@
 //! - [`dead_rows`]: scans behind deleted and expired rows.
 //! - [`dynamodb`]: numbers, items, expressions and tables of DynamoDB.
 //! - [`histories`]: logs, streams and volumes in the cluster map.
+//! - [`memory`]: budgets of memory, and the copies and buffers of large values.
 //! - [`map_format`]: the sections of the cluster map, with each subset of its parts.
 //! - [`restore`]: what a restore from a history contains, and its way through the cluster map.
 //! - [`pages`]: the encoding of the pages of a history, and the search among them.
@@ -33,6 +34,7 @@ mod golden;
 mod histories;
 mod index;
 mod map_format;
+mod memory;
 mod model;
 mod mounts;
 mod pages;

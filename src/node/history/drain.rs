@@ -161,8 +161,8 @@ impl History {
     async fn release_if_decided(&self, step: &Step<'_>, key: &Key) -> Result<(), Failure> {
         let Step { map, log, deadline, .. } = *step;
         let route = Route::of_key(map.clone(), log.keyspace, key.partition_key()).ok_or_else(outdated_map)?;
-        let found = self.coordinator.read_with_hold(&route, key, deadline).await?;
-        if let Some(holder) = found.holder() {
+        let holder = self.read_decided(&route, key, deadline).await?.holder();
+        if let Some(holder) = holder {
             let met = self.consensus.met(&route, key, holder, false);
             self.consensus.finish(holder.token, Goal::Key(met), deadline).await?;
         }

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::History;
+use super::memory::time_for;
 use super::orders::{Order, WAITING_ORDERS};
 use crate::history::filer::{Effect, Event, Filer, Limits};
 use crate::history::search::Goal;
@@ -21,21 +22,37 @@ use crate::history::trouble::Trouble;
 use crate::history::waiters::WaiterId;
 use crate::machine::Machine as _;
 use crate::net::transport::BoxFuture;
+use crate::node::host::budget::Reservation;
 use crate::node::host::log_pace::LogPace;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Failure;
 use crate::types::ids::LogId;
-use crate::types::limits::{FILER_SEARCH_TIMEOUT, TIMEOUT_DEFAULT};
+use crate::types::key::Key;
+use crate::types::limits::FILER_SEARCH_TIMEOUT;
 use crate::types::log_position::Shard;
+use crate::version::cas::outbox::{Change, Trim};
 
-/// The end of a call: what the machine hears, and what the log may tell.
-type Outcome = (Event, Option<Failure>);
+/// The end of a call: what the machine hears, what the log may tell, and the memory of the changes that it has brought.
+struct Outcome {
+    event: Event,
+    failure: Option<Failure>,
+    reserved: Option<Reservation>,
+}
 
 fn outcome<T>(result: Result<T, Failure>, event: impl FnOnce(Option<T>) -> Event) -> Outcome {
     match result {
-        Ok(value) => (event(Some(value)), None),
-        Err(failure) => (event(None), Some(failure)),
+        Ok(value) => Outcome { event: event(Some(value)), failure: None, reserved: None },
+        Err(failure) => Outcome { event: event(None), failure: Some(failure), reserved: None },
+    }
+}
+
+fn outcome_of_key(key: Key, read: Result<(Vec<Change>, Reservation), Failure>) -> Outcome {
+    match read {
+        Ok((changes, reserved)) => {
+            Outcome { event: Event::Changes(key, Some(changes)), failure: None, reserved: Some(reserved) }
+        }
+        Err(failure) => Outcome { event: Event::Changes(key, None), failure: Some(failure), reserved: None },
     }
 }
 
@@ -127,6 +144,7 @@ impl History {
         let mut pace = LogPace::default();
         let mut effects = Vec::new();
         let mut busy = None;
+        let mut held = self.memory.nothing();
         loop {
             let alarm = machine.alarm();
             let is_idle = alarm.is_none() && calls.is_empty();
@@ -154,7 +172,10 @@ impl History {
                     }
                 },
                 Some(ended) = calls.next() => {
-                    let (event, failure): Outcome = ended;
+                    let Outcome { event, failure, reserved } = ended;
+                    if let Some(reserved) = reserved {
+                        held.merge(reserved);
+                    }
                     if let Some(failure) = failure
                         && trouble.lasts(clock.mono())
                         && pace.is_due(clock.mono())
@@ -168,20 +189,20 @@ impl History {
             };
             machine.share_memory(Arc::strong_count(busy.get_or_insert_with(|| self.busy_filers.clone())) - 1);
             machine.step(clock.mono(), event, &mut effects);
+            held.shrink_to(machine.held_bytes());
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Answer(waiter, is_filed) => {
                         _ = waiters.remove(&waiter).map(|reply| reply.send(is_filed))
                     }
-                    call => calls.push(self.call(id, shard, call)),
+                    call => calls.push(self.call(id, shard, &machine, call)),
                 }
             }
         }
     }
 
-    fn call(&self, log: LogId, shard: Shard, effect: Effect) -> BoxFuture<'_, Outcome> {
+    fn call(&self, log: LogId, shard: Shard, machine: &Filer, effect: Effect) -> BoxFuture<'_, Outcome> {
         let now = self.coordinator.clock.mono();
-        let deadline = now + TIMEOUT_DEFAULT;
         match effect {
             Effect::FindEnd(known) => Box::pin(async move {
                 outcome(
@@ -190,20 +211,27 @@ impl History {
                 )
             }),
             Effect::Read(key) => Box::pin(async move {
-                let changes = self.read_changes(log, &key, deadline).await;
-                outcome(changes, |changes| Event::Changes(key, changes))
+                let read = self.read_changes(log, &key).await;
+                outcome_of_key(key, read)
             }),
-            Effect::Trim(key, up_to) => Box::pin(async move {
-                let changes = self.trim_changes(log, &key, up_to, deadline).await;
-                outcome(changes, |changes| Event::Changes(key, changes))
-            }),
-            Effect::Append(id, page) => Box::pin(async move {
-                let written = self.append(log, shard, id, &page, deadline).await;
-                if written == Ok(true) {
-                    self.coordinator.metrics.history.filed_changes.inc_by(page.changes.len() as u64);
-                }
-                outcome(written, |written| Event::Appended(written == Some(true)))
-            }),
+            Effect::Trim(key, up_to) => {
+                let record_bytes = machine.record_bytes(&key);
+                Box::pin(async move {
+                    let rest = self.trim_changes(&key, Trim { log, up_to }, record_bytes).await;
+                    outcome_of_key(key, rest)
+                })
+            }
+            Effect::Append(id, page) => {
+                let deadline = now + time_for(machine.held_bytes());
+                Box::pin(async move {
+                    let changes = page.changes.len() as u64;
+                    let written = self.append(log, shard, id, page, deadline).await;
+                    if written == Ok(true) {
+                        self.coordinator.metrics.history.filed_changes.inc_by(changes);
+                    }
+                    outcome(written, |written| Event::Appended(written == Some(true)))
+                })
+            }
             Effect::Answer(..) => unreachable!("an answer needs no call"),
         }
     }

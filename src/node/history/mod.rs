@@ -7,6 +7,7 @@
 //! - [`erasing`] deletes the pages of discarded logs.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
+//! - [`memory`] keeps what all of them read within one budget.
 //! - [`restore_start`] begins a restore, and [`restores`] carries it out. [`clock_steps`] notes the jumps of the time for them.
 
 pub mod clock_steps;
@@ -15,6 +16,7 @@ pub mod enabling;
 pub mod erasing;
 pub mod filers;
 pub mod lingering;
+pub mod memory;
 pub mod orders;
 pub mod outboxes;
 pub mod page_cache;
@@ -34,16 +36,22 @@ use self::orders::Orders;
 use self::page_cache::PageCache;
 use crate::history::lookout::Dated;
 use crate::node::consensus::Consensus;
+use crate::node::host::budget::Budget;
 use crate::node::host::tasks::Tasks;
 use crate::node::requests::Coordinator;
-use crate::types::limits::RESTORE_RECORDS_AT_ONCE;
+use crate::types::limits::{HISTORY_MEMORY_BYTES, RESTORE_MEMORY_BYTES, RESTORE_RECORDS_AT_ONCE};
 
 /// What the histories use of their node.
 pub struct History {
     pub coordinator: Arc<Coordinator>,
     pub consensus: Arc<Consensus>,
+    /// For the records and pages that are read or filed, and for those in the rounds of restores.
+    pub memory: Budget,
+    restore_memory: Budget,
+    /// The largest value in bytes, by the configuration.
+    value_limit: usize,
     orders: Orders,
-    /// Each filer that has work holds a clone. So its count says among how many the memory is shared.
+    /// Each filer that has work holds a clone. So its count says among how many the room for keys and calls is shared.
     busy_filers: Arc<()>,
     page_cache: Mutex<PageCache>,
     dated: Mutex<Dated>,
@@ -52,10 +60,13 @@ pub struct History {
 }
 
 impl History {
-    pub fn new(coordinator: Arc<Coordinator>) -> Arc<History> {
+    pub fn new(coordinator: Arc<Coordinator>, value_limit: usize) -> Arc<History> {
         Arc::new(History {
             consensus: coordinator.consensus.clone(),
             coordinator,
+            memory: Budget::new(HISTORY_MEMORY_BYTES),
+            restore_memory: Budget::new(RESTORE_MEMORY_BYTES),
+            value_limit,
             orders: Orders::default(),
             busy_filers: Arc::default(),
             page_cache: Mutex::default(),

@@ -18,6 +18,7 @@ use crate::types::log_position::{PageId, Shard, VolumeNumber};
 use crate::types::time::Mono;
 use crate::version::cas::command::{CasWrite, Command, Mutation, Precondition};
 use crate::version::cas::receipts::Outcome;
+use crate::version::large;
 
 pub fn no_longer_kept() -> Failure {
     let text =
@@ -45,11 +46,11 @@ impl History {
     ) -> Result<Option<Page>, Failure> {
         let key = key_of(log, shard, page);
         let route = self.route_in(page.volume, &key).await?;
-        let read = self.coordinator.read_with_hold(&route, &key, deadline).await;
+        let read = self.read_decided(&route, &key, deadline).await;
         if is_dropped(&self.consensus.maps.current(), page.volume) {
             return Err(no_longer_kept());
         }
-        let page = read?.value().map(|bytes| Page::decode(bytes)).transpose();
+        let page = read?.value().map(|bytes| large::sharing(bytes, || Page::decode(bytes))).transpose();
         let page = page.map_err(|bad| Failure::early(Cause::Storage(bad.to_string())))?;
         Ok(page.inspect(|page| self.dated.lock().include(page)))
     }
@@ -64,7 +65,7 @@ impl History {
         Ok(self.find_page(log, shard, Goal::End, deadline).await?.before)
     }
 
-    /// The first page that reaches the goal, or else the first absent one.
+    /// The first page that reaches the goal, or else the first absent one. Of the page before it, the result has only the outline.
     pub async fn find_page(
         &self,
         log: LogId,
@@ -94,7 +95,7 @@ impl History {
         let start = histories.start_of(log);
         let mut search = Search::new(goal, known.map_or(start, |known| known.max(start)), newest);
         while let Some(page) = search.wanted() {
-            search.learn(page, self.read_page(id, shard, page, deadline).await?);
+            search.learn(page, self.read_page(id, shard, page, deadline).await?.map(Page::outline));
         }
         Ok(search.finish())
     }
@@ -105,18 +106,19 @@ impl History {
         log: LogId,
         shard: Shard,
         id: PageId,
-        page: &Page,
+        page: Page,
         deadline: Mono,
     ) -> Result<bool, Failure> {
         let key = key_of(log, shard, id);
         let route = self.route_in(id.volume, &key).await?;
-        self.dated.lock().include(page);
+        self.dated.lock().include(&page);
         let write = CasWrite {
             mutation: Mutation::Put(page.encode()),
             condition: Some(Precondition::Absent),
             ttl_ms: None,
             attempt: self.consensus.new_attempt(deadline),
         };
+        drop(page);
         let decision = self.consensus.run(&route, &key, Command::Write(write), deadline).await?;
         Ok(matches!(decision.result.outcome, Ok(Outcome::Applied { .. })))
     }

@@ -193,8 +193,15 @@ impl History {
         let is_reached = match end.page.number.checked_sub(1) {
             _ if end.place > 0 => false,
             Some(number) => {
-                let before = self.cached_page(log, shard, PageId { number, ..end.page }, deadline).await?;
-                before.is_some_and(|before| !before.is_seal)
+                let before = PageId { number, ..end.page };
+                let known = self.page_cache.lock().is_seal((log, shard, before));
+                match known {
+                    Some(is_seal) => !is_seal,
+                    None => self
+                        .cached_page(log, shard, before, deadline)
+                        .await?
+                        .is_some_and(|page| !page.is_seal),
+                }
             }
             None => self.end_of(log, shard, deadline).await? >= end,
         };
@@ -248,7 +255,7 @@ impl History {
         let known = self.page_cache.lock().last_of(log, shard);
         let found = self.find_page_from(log, shard, known, Goal::End, deadline).await?;
         if let Some((id, last)) = found.before {
-            self.page_cache.lock().keep((log, shard, id), last);
+            self.page_cache.lock().note((log, shard, id), last.is_seal);
         }
         Ok(LogPosition::start_of(found.page))
     }

@@ -160,9 +160,10 @@ impl Run<'_> {
             let mut rounds = 0;
             while !cursors.is_empty() {
                 rounds += 1;
+                let (width, _reserved) = self.history.reserve_round().await;
                 let began = self.now();
                 let mut scans = Vec::new();
-                for (range, cursor) in std::mem::take(&mut cursors) {
+                for (range, cursor) in cursors.drain(..width.min(cursors.len())) {
                     scans.push(self.scan(part, range, cursor));
                 }
                 let mut images = Vec::new();
@@ -272,9 +273,10 @@ impl Run<'_> {
         let mut up_to = part.from.clone();
         let mut changes = part.read_changes;
         while self.now() < self.note_at {
+            let (width, _reserved) = self.history.reserve_round().await;
             let began = self.now();
             let unread = (0..up_to.len()).filter(|index| up_to[*index] < part.until[*index]);
-            let shards = Vec::from_iter(unread.take(RESTORE_PAGES_AT_ONCE));
+            let shards = Vec::from_iter(unread.take(width));
             if shards.is_empty() {
                 break;
             }

@@ -13,7 +13,7 @@
 //! 5. `tasks.rs` starts the long-lived tasks of the node, and notices when one of them ends.
 //!
 //! While the node runs, `log_pace.rs` limits how often a problem that lasts is logged, and `progress.rs` says how far its start
-//! has come. `request_loop.rs` drives the state machines of many requests in one task.
+//! has come. `request_loop.rs` drives the state machines of many requests in one task. `budget.rs` shares an amount of memory among tasks.
 //!
 //! Caveats:
 //! - A copy of a data directory can't be told from the original here. The other nodes find out
@@ -21,6 +21,7 @@
 //! - A long-lived task is never restarted alone. If one ends, the whole node stops, and the service manager
 //!   starts it again.
 
+pub mod budget;
 pub mod datadir;
 pub mod env;
 pub mod files;

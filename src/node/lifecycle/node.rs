@@ -251,7 +251,7 @@ impl Node {
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
         let unreached = watch::Sender::new(Some(joining::NOT_KNOWN.into()));
         let upgrade = watch::Sender::default();
-        let history = History::new(coordinator.clone());
+        let history = History::new(coordinator.clone(), config.limits.value_bytes);
         let service = Arc::new(NodeService {
             history: history.clone(),
             guard: Arc::new(core.guard(config)),

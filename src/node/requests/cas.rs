@@ -13,11 +13,13 @@ use super::Coordinator;
 use super::context::{client_context, context_of_stamp};
 use super::items;
 use super::read_driver::Repairs;
+use super::readings::KeyReading;
 use crate::api::{
     ConditionalDone, GetDone, GetRequest, Idempotency, Invocation, Operation, Sending, WriteDone,
     WriteRequest,
 };
 use crate::node::consensus::holds::throttled;
+use crate::node::host::budget::Gate;
 use crate::quorum::page::RecordPage;
 use crate::ring::release::Feature;
 use crate::ring::route::Route;
@@ -278,15 +280,19 @@ impl Coordinator {
     }
 
     /// Reads a key from a majority, and counts their replies. The register may have a hold and an outbox. It is `None` if the key's coordinator must be asked.
+    /// A copy that `gate` refuses counts as no reply.
     pub async fn read_majority(
         self: &Arc<Self>,
         route: &Route,
         key: &Key,
+        gate: Option<Arc<Gate>>,
         deadline: Mono,
     ) -> Result<(Option<Register>, u32), Failure> {
         let key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
         let plan = self.read_plan(route, Some(Level::Quorum), 0, &[], deadline)?;
-        let done = self.read(plan, self.key_reading(route, key, true), Repairs::Never).await?;
+        let done = self
+            .read(plan, KeyReading { gate, ..self.key_reading(route, key, true) }, Repairs::Never)
+            .await?;
         let register = match done.answer {
             Some(merged) => self.decided_or_held(route, &merged).cloned(),
             None => Some(Register::ABSENT),
@@ -301,7 +307,7 @@ impl Coordinator {
         key: &Key,
         deadline: Mono,
     ) -> Result<Register, Failure> {
-        match self.read_majority(route, key, deadline).await {
+        match self.read_majority(route, key, None, deadline).await {
             Ok((Some(register), _)) => Ok(register.without_outbox()),
             Err(failure) if !Coordinator::may_read_again(&failure) => Err(failure),
             Ok((None, _)) | Err(_) => {
@@ -320,7 +326,7 @@ impl Coordinator {
     ) -> Result<GetDone, Failure> {
         let r = majority(route, "r", request.r, request.sloppy)?;
         let session = same_session(request.session.as_ref())?;
-        let (register, replies) = self.read_majority(route, &request.key, deadline).await?;
+        let (register, replies) = self.read_majority(route, &request.key, None, deadline).await?;
         let register = match register {
             Some(register) if register.hold.is_none() => register,
             Some(_) | None => {

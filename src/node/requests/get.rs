@@ -149,6 +149,7 @@ impl Coordinator {
             is_atomic,
             is_repeat: false,
             has_frames: route.map.level.brings().frames,
+            gate: None,
         }
     }
 

@@ -187,7 +187,7 @@ impl Coordinator {
     }
 
     /// Whether a failed read can be run again under a newer cluster map.
-    pub(super) fn may_read_again(failure: &Failure) -> bool {
+    pub fn may_read_again(failure: &Failure) -> bool {
         matches!(failure.cause, Cause::OwnersChanged(_))
     }
 

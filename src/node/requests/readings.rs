@@ -10,6 +10,7 @@ use super::read_news::Reading;
 use crate::antientropy::tree::Sum;
 use crate::mailbox::Mailbox;
 use crate::node::hinted::Hints;
+use crate::node::host::budget::Gate;
 use crate::node::store::Committer;
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
@@ -29,7 +30,9 @@ use crate::storage::span::successor;
 use crate::storage::{Storage, StorageError};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, Nodes, TreeId};
+use crate::types::limits::RETRY_DELAY;
 use crate::version::codec::{self, BadBytes};
+use crate::version::large;
 use crate::version::record::Record;
 
 /// The read of one key.
@@ -52,6 +55,14 @@ pub struct KeyReading {
     pub is_repeat: bool,
     /// Whether all nodes of the cluster take requests in frames.
     pub has_frames: bool,
+    /// Reserves the memory for the record, if the read has a budget.
+    pub gate: Option<Arc<Gate>>,
+}
+
+impl KeyReading {
+    fn may_keep(&self, record: &Bytes) -> bool {
+        self.gate.as_ref().is_none_or(|gate| gate.admits(record.len()))
+    }
 }
 
 impl Reading for KeyReading {
@@ -87,6 +98,9 @@ impl Reading for KeyReading {
         };
         let copy = copy.inspect_err(|error| committer.suspect(storage_key, error));
         let copy = copy.map_err(|error| Cause::Storage(error.to_string()))?;
+        if copy.for_comparison().as_ref().is_some_and(|copy| !self.may_keep(&copy.bytes)) {
+            return Err(Cause::Overloaded(RETRY_DELAY));
+        }
         Ok(copy.map(|copy| copy.map(|copy| copy.record)))
     }
 
@@ -97,6 +111,10 @@ impl Reading for KeyReading {
         own: Option<&Single>,
         mailbox: Mailbox<Result<FetchAnswer, NoAnswer>>,
     ) -> Result<(), NotSent> {
+        // The copy of another replica would be refused too.
+        if self.gate.as_ref().is_some_and(|gate| gate.refused().is_some()) {
+            return Err(NotSent::Down);
+        }
         let is_home = self.homes.contains(&node);
         let of_home = if self.is_repeat { FetchReason::Repeat } else { FetchReason::Read };
         let reason = if is_home { of_home } else { FetchReason::ReadHints };
@@ -110,7 +128,10 @@ impl Reading for KeyReading {
 
     fn accept(&self, answer: FetchAnswer, own: Option<Single>) -> Option<Single> {
         match answer {
-            FetchAnswer::Record(bytes) => Some(Some(Arc::new(codec::decode_for_get(&bytes).ok()?))),
+            FetchAnswer::Record(bytes) if !self.may_keep(&bytes) => None,
+            FetchAnswer::Record(bytes) => {
+                Some(Some(Arc::new(large::sharing(&bytes, || codec::decode_for_get(&bytes)).ok()?)))
+            }
             FetchAnswer::Same => own,
             FetchAnswer::Nothing => Some(None),
             FetchAnswer::Damaged(_) => None,

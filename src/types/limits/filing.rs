@@ -33,3 +33,8 @@ pub const FILER_OWN_KEYS: usize = 8;
 pub const FILER_WAITERS: usize = 256;
 /// So many busy filers of a node get all the memory above. More of them share as much, down to a few keys each.
 pub const FILERS_AT_FULL_SIZE: usize = 8;
+/// The records and pages that all filers, drains and readers of a node hold at one time, in bytes. It has room for the largest record.
+/// Each byte is in memory a few times while it is sent and stored.
+pub const HISTORY_MEMORY_BYTES: usize = 48 << 20;
+/// A call of a filer gets the usual timeout once more for so many bytes.
+pub const FILER_BYTES_PER_TIMEOUT: usize = 8 << 20;

@@ -7,6 +7,7 @@ const _: () = assert!(VALUE_BYTES_DEFAULT <= VALUE_BYTES_MAX);
 const _: () = assert!(VALUE_BYTES_MAX * 2 + OUTBOX_BYTES + (1 << 20) < RECORD_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX * N_MAX as usize + (1 << 20) < MESSAGE_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX + (1 << 20) < LINK_BYTES);
+const _: () = assert!(RECORD_BYTES_MAX <= HISTORY_MEMORY_BYTES && RECORD_BYTES_MAX <= RESTORE_MEMORY_BYTES);
 const _: () = assert!(VALUE_BYTES_MAX / 3 * 4 * 2 < ROW_LINE_BYTES && VALUE_BYTES_MAX < LOAD_BYTES_IN_FLIGHT);
 const _: () = assert!(VALUE_BYTES_MAX < BYTES_IN_FLIGHT && BYTES_IN_FLIGHT < LINK_BYTES);
 const _: () =

@@ -8,6 +8,8 @@ pub const RESTORES_MAX: usize = 16;
 pub const RESTORE_KEYSPACES: usize = 100;
 /// How many pages a restore reads at once. Each has about 1 MiB.
 pub const RESTORE_PAGES_AT_ONCE: usize = 8;
+/// The pages that all restores of a node hold at one time, in bytes. Under the usual limit for values, two restores run at full width.
+pub const RESTORE_MEMORY_BYTES: usize = 48 << 20;
 /// How often a restore notes its progress. Each time makes a new cluster map.
 pub const RESTORE_NOTES_EVERY: Duration = Duration::from_secs(5);
 /// For how long beyond the window a restore keeps the volumes that it needs. One that is stuck must not fill the disks.

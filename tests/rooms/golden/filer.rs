@@ -124,6 +124,11 @@ impl Scripted for ScriptedFiler {
             ["when"] => {
                 return vec![self.0.alarm().map_or("no alarm".into(), |at| format!("alarm at {}", at.0))];
             }
+            ["held"] => return vec![format!("holds {} changes", self.0.held_bytes() / OUTBOX_ENTRY_BYTES)],
+            ["size", name] => {
+                let changes = self.0.record_bytes(&key(name)).map(|bytes| bytes / OUTBOX_ENTRY_BYTES);
+                return vec![changes.map_or("unknown".into(), |changes| format!("{changes} changes"))];
+            }
             ["busy", filers] => {
                 self.0.share_memory(filers.parse().expect("a number"));
                 Event::Alarm

@@ -1,6 +1,8 @@
 //! How soon changes are filed, in simulated time.
 
-use quoral::types::limits::HINT_PAUSE;
+use futures_util::FutureExt as _;
+use quoral::node::host::budget::Reservation;
+use quoral::types::limits::{HINT_PAUSE, HISTORY_MEMORY_BYTES};
 use quoral::types::time::millis;
 
 use super::audit::Consumer;
@@ -97,6 +99,52 @@ fn lose_a_filer(is_silent: bool) {
     let logged =
         audit.judge(&mut stage, Some(&writes), &mut Totals::default()).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(logged.changes.len(), 4 * KEYS);
+}
+
+/// Waits until the histories use no memory, and reserves all of it on each node.
+fn take_all_memory(stage: &mut Stage) -> Vec<Reservation> {
+    let is_free =
+        |stage: &Stage, node| stage.service(node).history.memory.free_bytes() == HISTORY_MEMORY_BYTES;
+    let in_use = |stage: &Stage| running(stage).find(|node| !is_free(stage, *node));
+    stage
+        .wait_out(|stage| in_use(stage).map(|node| format!("node {node} holds memory")))
+        .expect("all is filed");
+    let take = |node| stage.service(node).history.memory.reserve(HISTORY_MEMORY_BYTES).now_or_never();
+    running(stage).map(|node| take(node).expect("it is free")).collect()
+}
+
+/// With five nodes, a filer reads some keys from its own copy, and others only from other nodes.
+#[test]
+fn filers_and_readers_wait_for_memory_and_need_only_that_of_one_record() {
+    apart!();
+    let (mut stage, audit) = stage_with_history(5);
+    let written_ms = put_and_read_at_once(&mut stage, 0, "before");
+    assert_trimmed_before(&mut stage, written_ms + 5_000);
+    let filed = |stage: &Stage| -> u64 {
+        running(stage).map(|node| stage.service(node).coordinator.metrics.history.filed_changes.get()).sum()
+    };
+
+    let mut taken = take_all_memory(&mut stage);
+    put_all(&mut stage, 0, keys("waiting"));
+    stage.operator.run(&mut stage.cluster, async {
+        let read = async { Consumer::begin(channel(1), KEYSPACE).await?.read(channel(1), 0).await };
+        assert_eq!(read.await.map_err(|status| status.code()), Err(tonic::Code::Unavailable));
+    });
+    assert_eq!(filed(&stage), KEYS as u64, "changes were read without memory");
+
+    // That is room for one record or two, so reads, pages and trims must take turns.
+    for reserved in &mut taken {
+        reserved.shrink_to(HISTORY_MEMORY_BYTES - 400);
+    }
+    let freed_ms = stage.cluster.now_ms();
+    assert_trimmed_before(&mut stage, freed_ms + 5_000);
+    assert_eq!(filed(&stage), 2 * KEYS as u64);
+
+    drop(taken);
+    let writes: Vec<Write> = stage.client.history.borrow().operations.iter().filter_map(write_of).collect();
+    audit.judge(&mut stage, Some(&writes), &mut Totals::default()).unwrap_or_else(|why| panic!("{why}"));
+    // No reservation is left behind.
+    take_all_memory(&mut stage);
 }
 
 #[test]
