@@ -24,12 +24,19 @@ use crate::storage::schema::StoredKey;
 use crate::telemetry::top::timeline::Stage;
 use crate::types::error::{Applied, Cause, Failure};
 use crate::types::key::Key;
+use crate::types::limits::VALUE_BYTES_DEFAULT;
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
 use crate::version::cas::receipts::Obstacle;
 
 /// How many keys of a scan or a purge are settled at a time. They share their syncs.
 const SETTLED_AT_ONCE: usize = 64;
+
+/// Whether a command stays with a silent coordinator until their link is down. A node that moves a large record seems silent, and each
+/// round of a rival would send that record to all replicas again. A trim does not show how large its record is.
+fn is_patient(command: &Command) -> bool {
+    matches!(command, Command::Trim(_)) || command.bytes() > 2 * VALUE_BYTES_DEFAULT
+}
 
 impl Consensus {
     /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones. Unlike
@@ -100,7 +107,10 @@ impl Consensus {
         let clock = &self.acceptor.clock;
         let mut homes = route.homes.to_vec();
         homes.retain(|node| self.is_reachable(*node));
-        homes.sort_by_cached_key(|node| self.links.is_silent(*node));
+        let is_patient = is_patient(&command);
+        if !is_patient {
+            homes.sort_by_cached_key(|node| self.links.is_silent(*node));
+        }
         let stored_key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
         if let Some(own @ 1..) = homes.iter().position(|node| *node == self.me)
             && matches!(&command, Command::Write(write) if write.attempt.droppable().is_some() && !*is_in_doubt)
@@ -143,7 +153,11 @@ impl Consensus {
                 let request = BasedOn { owners: route.owners(), request };
                 let trace = Trace::current();
                 trace.begin(Stage::Coordinator(to), clock.mono());
-                let answer = Box::pin(self.links.ask_unless_silent(to, request, wait)).await;
+                let answer = if is_patient {
+                    Box::pin(self.links.ask(to, request, wait)).await
+                } else {
+                    Box::pin(self.links.ask_unless_silent(to, request, wait)).await
+                };
                 trace.end(Stage::Coordinator(to), clock.mono(), answer.is_ok());
                 answer
             };

@@ -1,7 +1,10 @@
 //! How soon changes are filed, in simulated time.
 
+use std::sync::Arc;
+
 use futures_util::FutureExt as _;
 use quoral::node::host::budget::Reservation;
+use quoral::ring::route::Route;
 use quoral::types::limits::{HINT_PAUSE, HISTORY_MEMORY_BYTES};
 use quoral::types::time::millis;
 
@@ -22,6 +25,8 @@ use crate::transactions::stored::registers;
 const KEYS: usize = 16;
 /// Without a fault, a change is readable this long after its write began.
 const AT_ONCE_MS: u64 = 300;
+/// Long enough to find a node silent a few times, and too short to find its links dead.
+const SILENT_MS: u64 = 600;
 
 fn put_all(stage: &mut Stage, node: usize, keys: impl IntoIterator<Item = String>) {
     let client = stage.client.clone();
@@ -101,6 +106,10 @@ fn lose_a_filer(is_silent: bool) {
     assert_eq!(logged.changes.len(), 4 * KEYS);
 }
 
+fn filed(stage: &Stage) -> u64 {
+    running(stage).map(|node| stage.service(node).coordinator.metrics.history.filed_changes.get()).sum()
+}
+
 /// Waits until the histories use no memory, and reserves all of it on each node.
 fn take_all_memory(stage: &mut Stage) -> Vec<Reservation> {
     let is_free =
@@ -120,9 +129,6 @@ fn filers_and_readers_wait_for_memory_and_need_only_that_of_one_record() {
     let (mut stage, audit) = stage_with_history(5);
     let written_ms = put_and_read_at_once(&mut stage, 0, "before");
     assert_trimmed_before(&mut stage, written_ms + 5_000);
-    let filed = |stage: &Stage| -> u64 {
-        running(stage).map(|node| stage.service(node).coordinator.metrics.history.filed_changes.get()).sum()
-    };
 
     let mut taken = take_all_memory(&mut stage);
     put_all(&mut stage, 0, keys("waiting"));
@@ -157,4 +163,36 @@ fn changes_are_filed_at_once_and_soon_after_their_filer_has_died() {
 fn changes_are_filed_soon_after_their_filer_has_fallen_silent() {
     apart!();
     lose_a_filer(true);
+}
+
+/// A rival would send the whole record to all replicas again, and a node that moves a large one often seems silent.
+#[test]
+fn a_trim_waits_for_a_coordinator_that_is_silent_for_a_moment() {
+    apart!();
+    let (mut stage, _) = stage_with_history(3);
+    let written_ms = put_and_read_at_once(&mut stage, 0, "before");
+    assert_trimmed_before(&mut stage, written_ms + 5_000);
+
+    let map = Arc::new(stage.cluster.newest_map());
+    let (_, log) = map.modes.histories.newest_log_named(KEYSPACE).expect("it is open");
+    let keyspace = map.keyspace(KEYSPACE).expect("it exists");
+    let with_nodes = |key: String| {
+        let route = Route::find(map.clone(), KEYSPACE, key.as_bytes())?;
+        let first = *log.partitions_of(map.partitions, log.shard_of(map.partitions, route.partition)).start();
+        let nodes = [map.replicas(keyspace, first)?.nodes()[0], route.homes[0]];
+        (nodes[0] != nodes[1]).then(|| (key, nodes.map(|node| node.0 as usize - 1)))
+    };
+    let (key, [filer, coordinator]) = keys("key").find_map(with_nodes).expect("the owners differ");
+    let [from, to] = [filer, coordinator].map(|node| stage.cluster.hosts[node].name.clone());
+
+    let silent_ms = stage.cluster.now_ms();
+    stage.cluster.sim.hold(from.as_str(), to.as_str());
+    put_all(&mut stage, filer, [key]);
+    let left_ms = silent_ms + SILENT_MS - stage.cluster.now_ms();
+    stage.cluster.run_for(left_ms);
+    assert_eq!(filed(&stage), KEYS as u64 + 1);
+    let has_outbox = registers(&stage, filer, KEYSPACE).iter().any(|one| one.outbox.is_some());
+    assert!(has_outbox, "another coordinator has trimmed the key");
+    stage.cluster.sim.release(from.as_str(), to.as_str());
+    assert_trimmed_before(&mut stage, silent_ms + 5_000);
 }
