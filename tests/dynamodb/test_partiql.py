@@ -44,6 +44,8 @@ def numbers(table, text, *parameters, **options):
         ("WHERE pk = 1 AND sk = 2", [12]),
         ("WHERE pk = 1 AND sk = 2 AND g = 'odd'", []),
         ("WHERE pk = 1 AND pk = 2 AND sk = 2", []),
+        ("WHERE (pk) = (1) AND (g = 'odd') = (sk > 2)", [10, 12, 13, 15]),
+        ("WHERE pk = 1 AND FALSE", []),
         ("WHERE pk = 1 AND sk > 1 AND sk < 5 AND sk <> 3", [12, 14]),
         ("WHERE pk = 1 AND g = 'odd' ORDER BY sk DESC", [15, 13, 11]),
         ("WHERE pk IN [3, 9, 1, 3] AND sk >= 4", [14, 15, 34, 35]),

@@ -86,7 +86,7 @@ fn read_by(plan: &Plan) -> Vec<[u8; 3]> {
 type Model = (String, u8, Vec<bool>);
 
 fn predicates() -> impl Strategy<Value = Model> {
-    (0..NAMES.len(), 0..12, 0..=GREATEST, 0..=GREATEST).prop_map(|(at, kind, a, b)| {
+    (0..NAMES.len(), 0..16, 0..=GREATEST, 0..=GREATEST).prop_map(|(at, kind, a, b)| {
         let name = NAMES[at];
         let (low, high) = (a.min(b), a.max(b));
         let (text, holds): (String, &dyn Fn(u8) -> bool) = match kind {
@@ -98,6 +98,10 @@ fn predicates() -> impl Strategy<Value = Model> {
             5 => (format!("{name} NOT IN ({a}, {b})"), &|value| value != a && value != b),
             6 | 7 => (format!("\"{name}\" IN [{a}, {b}]"), &|value| value == a || value == b),
             8 => (format!("{a}.0 = {name}"), &|value| value == a),
+            9 => (format!("(({name})) = ({a})"), &|value| value == a),
+            10 => (format!("({name}) BETWEEN ({low}) AND ({high})"), &|value| (low..=high).contains(&value)),
+            11 => (format!("({name}) IN (({a}), {b})"), &|value| value == a || value == b),
+            12 => ((a < b).to_string(), &|_| a < b),
             _ => (format!("{name} = {a}"), &|value| value == a),
         };
         (text, 3, rows().into_iter().map(|row| holds(row[at])).collect())
@@ -108,11 +112,14 @@ fn clauses() -> impl Strategy<Value = Model> {
     let within =
         |binding: u8, (text, own, _): &Model| if *own < binding { format!("({text})") } else { text.clone() };
     predicates().prop_recursive(4, 16, 2, move |inner| {
-        (0..6, inner.clone(), inner).prop_map(move |(kind, a, b)| {
+        (0..9, inner.clone(), inner).prop_map(move |(kind, a, b)| {
             let both = a.2.iter().zip(&b.2);
             match kind {
                 0 => (format!("NOT {}", within(2, &a)), 2, a.2.iter().map(|a| !a).collect()),
                 1 | 2 => (format!("{} OR {}", a.0, b.0), 0, both.map(|(a, b)| a | b).collect()),
+                3 => (format!("({}) = ({})", a.0, b.0), 3, both.map(|(a, b)| a == b).collect()),
+                4 => (format!("NOT ({}) <> NOT ({})", a.0, b.0), 2, both.map(|(a, b)| a != b).collect()),
+                5 => (format!("FALSE <> ({})", a.0), 3, a.2),
                 _ => (
                     format!("{} AND {}", within(1, &a), within(1, &b)),
                     1,
@@ -206,6 +213,7 @@ fn a_plan_reads_no_more_than_the_keys_allow() {
     assert_eq!(keys("WHERE p = 3 AND s = 0 OR p = 1 AND s IN [2, 1]"), [11, 12, 30]);
     assert_eq!(keys("WHERE (p = 1 OR p = 2) AND s > 2"), [13, 23]);
     assert_eq!(keys("WHERE p = 1 AND s >= 1 AND s <= 2 ORDER BY s DESC"), [12, 11]);
+    assert_eq!(keys("WHERE ((p) = (1)) = TRUE AND TRUE AND (s) > 1 ORDER BY (s) DESC"), [13, 12]);
     assert!(matches!(plan("WHERE p IN [1, 2] AND s = 1"), Ok(Plan::Gets(_))));
 }
 
@@ -224,11 +232,56 @@ fn tests_of_types_and_functions_hold_as_their_expressions_do() {
 }
 
 #[test]
+fn a_condition_can_be_compared_with_an_attribute() {
+    let item = item(json!({ "yes": true, "no": false, "n": 1, "s": "ab" }));
+    let true_ones = "yes = (n > 0); (n > 1) = no; yes = ((n > 1) <> TRUE); begins_with(s, 'a') = yes; \
+        n IS NULL = no; y <> (n > 0); y <> (n > 1); (n > 0) <> NULL";
+    for text in true_ones.split(';') {
+        assert!(clause(text).holds(&item), "{text}");
+    }
+    for text in "no = (n > 0); yes <> (n > 0); y = (n > 0); y = (n > 1); n = (n > 0); FALSE".split(';') {
+        assert!(!clause(text).holds(&item), "{text}");
+    }
+    for text in ["0 < n < 2", "(n > 0) = 1", "(n > 0) IN [TRUE]"] {
+        assert_refused(select(&format!("WHERE {text}")), "can only be compared");
+    }
+    for text in ["yes", "(1)", "n = 1 AND (yes)", "NOT yes OR n = 1"] {
+        assert_refused(select(&format!("WHERE {text}")), "Expected a comparison");
+    }
+    assert_refused(select(&format!("WHERE n = 1{}", " = yes".repeat(40))), "too deeply nested");
+}
+
+#[test]
+fn brackets_around_an_operand_change_nothing() {
+    let parts = |text: &str| match parse(text, &[]).expect(text) {
+        Verb::Select(select) => format!("{:?} {:?}", select.columns, select.clause),
+        Verb::Write(Write::Insert { json, .. }) => format!("{json:?}"),
+        Verb::Write(Write::Update { update, clause, .. }) => format!("{update:?} {clause:?}"),
+        Verb::Write(Write::Delete { clause, .. } | Write::Exists { clause }) => format!("{clause:?}"),
+    };
+    // Brackets may stand where these texts have guillemets.
+    for text in [
+        "SELECT «a», «b.c» FROM abc WHERE «size(«a»)» > «-«1»» AND «contains(«b», «'x'»)» AND «c» IS NOT MISSING",
+        "INSERT INTO abc VALUE «{«'p'»: «1», 'l': «[«'a'», «<<«2»>>»]»}»",
+        "UPDATE abc SET a = ««a» + «1»», b = «set_add(«b», «<<1>>»)», c = «list_append(«c», «[1]»)» WHERE «p» = «1»",
+        "DELETE FROM abc WHERE ««p» IN [«1»]» AND «s» = «size(«x»)»",
+    ] {
+        let plain = parts(&text.replace(['«', '»'], ""));
+        for (open, close) in [("(", ")"), ("((", "))")] {
+            assert_eq!(parts(&text.replace('«', open).replace('»', close)), plain, "{text}");
+        }
+    }
+}
+
+#[test]
 fn limits_are_checked_before_recursion_and_with_the_parameters() {
     for (front, opening) in [
         ("SELECT * FROM abc WHERE ", "("),
         ("SELECT * FROM abc WHERE ", "NOT "),
+        ("SELECT * FROM abc WHERE ", "a = NOT "),
+        ("SELECT * FROM abc WHERE a = ", "("),
         ("SELECT * FROM abc WHERE a = ", "["),
+        ("SELECT * FROM abc WHERE a = ", "[("),
         ("SELECT * FROM abc WHERE a = ", "{"),
         ("SELECT * FROM abc WHERE a = ", "<<"),
         ("UPDATE abc SET a = ", "("),

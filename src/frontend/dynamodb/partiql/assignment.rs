@@ -26,22 +26,34 @@ pub fn parse(parser: &mut Parser<'_>) -> Result<Update, BadInput> {
 fn assignment(parser: &mut Parser<'_>) -> Result<(Path, Action), BadInput> {
     let path = parser.path()?;
     parser.expect("=")?;
-    let Some(function) = ["SET_ADD", "SET_DELETE"].into_iter().find(|name| parser.accept_call(name)) else {
-        return Ok((path, Action::Set(sum(parser)?)));
+    let brackets = (0..).take_while(|at| parser.peek(*at) == "(").count();
+    let is_called =
+        |name: &&str| parser.peek(brackets).eq_ignore_ascii_case(name) && parser.peek(brackets + 1) == "(";
+    let action = match ["SET_ADD", "SET_DELETE"].into_iter().find(is_called) {
+        Some(function) => parser.bracketed(|parser| change_of_set(parser, function, &path))?,
+        None => Action::Set(sum(parser)?),
     };
-    if parser.path()? != path {
+    Ok((path, action))
+}
+
+/// A call of `SET_ADD` or `SET_DELETE`, which is assigned to `path`.
+fn change_of_set(parser: &mut Parser<'_>, function: &str, path: &Path) -> Result<Action, BadInput> {
+    parser.expect(function)?;
+    parser.expect("(")?;
+    if parser.bracketed(Parser::path)? != *path {
         return Err(BadInput::new(format!(
             "The first argument to {function} must equal the assignment value"
         )));
     }
     parser.expect(",")?;
-    let Some(members) = literal::optional(parser)?.filter(|value| matches!(**value, Value::Set(_))) else {
+    let members = parser.bracketed(literal::optional)?;
+    let Some(members) = members.filter(|value| matches!(**value, Value::Set(_))) else {
         return Err(BadInput::new(format!(
             "The second argument to {function} must be a value with type SET"
         )));
     };
     parser.expect(")")?;
-    Ok((path, if function == "SET_ADD" { Action::Add(members) } else { Action::Delete(members) }))
+    Ok(if function == "SET_ADD" { Action::Add(members) } else { Action::Delete(members) })
 }
 
 /// An operand, or two with `+` or `-` between them.

@@ -1,9 +1,12 @@
-//! Parses the condition behind `WHERE`. Each function appends its part to the steps, which are in postfix order.
+//! Parses the condition behind `WHERE`. From the loosest binding to the tightest, it has `OR`, `AND`, `NOT`, comparisons and brackets.
+//!
+//! Brackets may hold a condition or an operand, so each function returns an [`Expression`], and its caller asks for what it needs.
 
 use std::sync::Arc;
 
 use super::literal;
 use super::parser::Parser;
+use super::truth::Expression;
 use crate::dynamodb::condition::{Condition, Operand, Operator, Step, Test};
 use crate::dynamodb::error::BadInput;
 use crate::dynamodb::value::{Scalar, Value};
@@ -36,63 +39,85 @@ pub fn optional(parser: &mut Parser<'_>) -> Result<Option<Condition>, BadInput> 
     if !parser.accept("WHERE") {
         return Ok(None);
     }
-    let mut steps = Vec::new();
-    disjunction(parser, &mut steps)?;
-    Ok(Some(Condition(steps)))
+    Ok(Some(Condition(disjunction(parser)?.into_steps(parser)?)))
 }
 
-fn disjunction(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadInput> {
-    conjunction(parser, steps)?;
-    while parser.accept("OR") {
-        conjunction(parser, steps)?;
-        steps.push(Step::Or);
-    }
-    Ok(())
+fn disjunction(parser: &mut Parser<'_>) -> Result<Expression, BadInput> {
+    chain(parser, "OR", &Step::Or, |parser| chain(parser, "AND", &Step::And, negation))
 }
 
-fn conjunction(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadInput> {
-    factor(parser, steps)?;
-    while parser.accept("AND") {
-        factor(parser, steps)?;
-        steps.push(Step::And);
+/// One part, or several with this word between them.
+fn chain(
+    parser: &mut Parser<'_>,
+    word: &str,
+    connective: &Step,
+    part: fn(&mut Parser<'_>) -> Result<Expression, BadInput>,
+) -> Result<Expression, BadInput> {
+    let first = part(parser)?;
+    if !parser.is_next(word) {
+        return Ok(first);
     }
-    Ok(())
+    let mut steps = first.into_steps(parser)?;
+    while parser.accept(word) {
+        steps.extend(part(parser)?.into_steps(parser)?);
+        steps.push(connective.clone());
+    }
+    Ok(Expression::Steps(steps))
 }
 
-fn factor(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadInput> {
-    if parser.accept("NOT") {
-        parser.nested(|parser| factor(parser, steps))?;
-        steps.push(Step::Not);
-        Ok(())
-    } else if parser.accept("(") {
-        parser.nested(|parser| disjunction(parser, steps))?;
-        parser.expect(")")
-    } else {
-        predicate(parser, steps)
+fn negation(parser: &mut Parser<'_>) -> Result<Expression, BadInput> {
+    if !parser.accept("NOT") {
+        return comparison(parser);
+    }
+    let mut steps = parser.nested(negation)?.into_steps(parser)?;
+    steps.push(Step::Not);
+    Ok(Expression::Steps(steps))
+}
+
+fn comparison(parser: &mut Parser<'_>) -> Result<Expression, BadInput> {
+    let mut left = primary(parser)?;
+    loop {
+        if let Some((_, operator)) = COMPARISONS.iter().find(|(sign, _)| parser.accept(sign)) {
+            let right = if parser.is_next("NOT") { negation(parser) } else { primary(parser) };
+            left = left.compared(*operator, right?, parser)?;
+        } else if ["IS", "NOT", "BETWEEN", "IN"].iter().any(|word| parser.is_next(word)) {
+            left = worded_test(parser, left)?;
+        } else {
+            return Ok(left);
+        }
     }
 }
 
-fn predicate(parser: &mut Parser<'_>, steps: &mut Vec<Step>) -> Result<(), BadInput> {
-    if let Some(operator) = FUNCTIONS.into_iter().find(|function| parser.accept_call(function.name())) {
-        let mut arguments = parser.list(operand)?;
-        parser.expect(")")?;
-        steps.push(Step::Test(checked(Test { subject: arguments.remove(0), operator, arguments }, true)?));
-        return Ok(());
+fn primary(parser: &mut Parser<'_>) -> Result<Expression, BadInput> {
+    if !parser.accept("(") {
+        return call_or_operand(parser);
     }
-    let subject = operand(parser)?;
-    let comparison = COMPARISONS.into_iter().find(|(sign, _)| parser.accept(sign));
-    let is_about_type = comparison.is_none() && parser.accept("IS");
-    let is_negated = comparison.is_none() && parser.accept("NOT");
-    let (operator, arguments) = match comparison {
-        Some((_, operator)) => (operator, vec![operand(parser)?]),
-        None if is_about_type => type_test(parser)?,
-        None => membership(parser)?,
+    let inner = parser.nested(disjunction)?;
+    parser.expect(")")?;
+    Ok(inner)
+}
+
+fn call_or_operand(parser: &mut Parser<'_>) -> Result<Expression, BadInput> {
+    let Some(operator) = FUNCTIONS.into_iter().find(|function| parser.accept_call(function.name())) else {
+        return operand(parser).map(Expression::Operand);
     };
-    steps.push(Step::Test(checked(Test { subject, operator, arguments }, true)?));
+    let mut arguments = parser.list(operand)?;
+    parser.expect(")")?;
+    let test = checked(Test { subject: arguments.remove(0), operator, arguments }, true)?;
+    Ok(Expression::Steps(vec![Step::Test(test)]))
+}
+
+/// `IS`, `BETWEEN` or `IN`, each with or without `NOT`.
+fn worded_test(parser: &mut Parser<'_>, subject: Expression) -> Result<Expression, BadInput> {
+    let subject = subject.into_operand()?;
+    let is_about_type = parser.accept("IS");
+    let is_negated = parser.accept("NOT");
+    let (operator, arguments) = if is_about_type { type_test(parser)? } else { membership(parser)? };
+    let mut steps = vec![Step::Test(checked(Test { subject, operator, arguments }, true)?)];
     if is_negated {
         steps.push(Step::Not);
     }
-    Ok(())
+    Ok(Expression::Steps(steps))
 }
 
 /// What follows `IS` or `IS NOT`. A missing attribute is not `NULL`.
@@ -122,13 +147,15 @@ fn membership(parser: &mut Parser<'_>) -> Result<(Operator, Vec<Operand>), BadIn
 }
 
 fn operand(parser: &mut Parser<'_>) -> Result<Operand, BadInput> {
-    if let Some(value) = literal::optional(parser)? {
-        return Ok(Operand::Value(value));
-    }
-    if !parser.accept_call("size") {
-        return parser.path().map(Operand::Path);
-    }
-    let path = parser.path()?;
-    parser.expect(")")?;
-    Ok(Operand::Size(path))
+    parser.bracketed(|parser| {
+        if let Some(value) = literal::optional(parser)? {
+            return Ok(Operand::Value(value));
+        }
+        if !parser.accept_call("size") {
+            return parser.path().map(Operand::Path);
+        }
+        let path = parser.bracketed(Parser::path)?;
+        parser.expect(")")?;
+        Ok(Operand::Size(path))
+    })
 }

@@ -63,14 +63,18 @@ fn literal(parser: &mut Parser<'_>) -> Result<Option<Value>, BadInput> {
 }
 
 fn element(parser: &mut Parser<'_>) -> Result<Value, BadInput> {
-    if parser.accept("?") {
-        return parser.parameter().map(Arc::unwrap_or_clone);
-    }
-    parser.nested(literal)?.ok_or_else(|| parser.expected("a value, such as a text in single quotes"))
+    parser.bracketed(|parser| {
+        if parser.accept("?") {
+            return parser.parameter().map(Arc::unwrap_or_clone);
+        }
+        parser.nested(literal)?.ok_or_else(|| parser.expected("a value, such as a text in single quotes"))
+    })
 }
 
 fn number(parser: &mut Parser<'_>) -> Result<Number, BadInput> {
-    if is_number(parser.peek(0)) { parser.take().parse() } else { Err(parser.expected("a number")) }
+    parser.bracketed(|parser| {
+        if is_number(parser.peek(0)) { parser.take().parse() } else { Err(parser.expected("a number")) }
+    })
 }
 
 fn attributes(parser: &mut Parser<'_>) -> Result<Item, BadInput> {

@@ -32,6 +32,7 @@ mod source;
 pub mod statement;
 mod token;
 mod transaction;
+mod truth;
 mod write;
 
 pub(super) use self::batch::BatchExecute;

@@ -12,6 +12,8 @@ use crate::dynamodb::value::Value;
 /// The levels of brackets, calls and `NOT`s, each of which takes room on the stack. A query builder may open a bracket for each
 /// of the hundred keys that it joins.
 const DEPTH: usize = 128;
+/// The most memory that a statement may take for copies of its conditions. Each nested comparison of conditions doubles them.
+const COPIED_BYTES: usize = 256 << 10;
 /// These are names only between double quotes.
 const KEYWORDS: [&str; 19] = [
     "AND",
@@ -41,6 +43,7 @@ pub struct Parser<'a> {
     position: usize,
     parameters: vec::IntoIter<Arc<Value>>,
     depth: usize,
+    copied_bytes: usize,
 }
 
 pub fn malformed(problem: impl Display) -> BadInput {
@@ -112,7 +115,8 @@ fn tokenize(text: &str) -> Result<Vec<&str>, BadInput> {
 
 impl<'a> Parser<'a> {
     pub fn new(text: &'a str, parameters: Vec<Arc<Value>>) -> Result<Parser<'a>, BadInput> {
-        Ok(Parser { tokens: tokenize(text)?, position: 0, parameters: parameters.into_iter(), depth: 0 })
+        let parameters = parameters.into_iter();
+        Ok(Parser { tokens: tokenize(text)?, position: 0, parameters, depth: 0, copied_bytes: 0 })
     }
 
     /// The token that comes after `skipped` others. It is empty at the end.
@@ -126,9 +130,14 @@ impl<'a> Parser<'a> {
         token
     }
 
-    /// Takes the next token if it is this sign, or this keyword in any case.
+    /// Whether the next token is this sign, or this keyword in any case.
+    pub fn is_next(&self, token: &str) -> bool {
+        self.peek(0).eq_ignore_ascii_case(token)
+    }
+
+    /// Takes the next token if it is this one.
     pub fn accept(&mut self, token: &str) -> bool {
-        let is_next = self.peek(0).eq_ignore_ascii_case(token);
+        let is_next = self.is_next(token);
         self.position += usize::from(is_next);
         is_next
     }
@@ -167,6 +176,33 @@ impl<'a> Parser<'a> {
         let parsed = part(self);
         self.depth -= 1;
         parsed
+    }
+
+    /// Each copy of a condition must be counted here before it is made.
+    pub fn count_copy(&mut self, bytes: usize) -> Result<(), BadInput> {
+        self.copied_bytes += bytes;
+        if self.copied_bytes > COPIED_BYTES {
+            return Err(BadInput::new(
+                "The conditions that the statement compares are too large, or too deeply nested",
+            ));
+        }
+        Ok(())
+    }
+
+    /// A part in any number of round brackets, or in none. The part itself must not begin with one.
+    pub fn bracketed<T>(
+        &mut self,
+        part: impl FnOnce(&mut Self) -> Result<T, BadInput>,
+    ) -> Result<T, BadInput> {
+        let mut open = 0;
+        while self.accept("(") {
+            open += 1;
+        }
+        let parsed = part(self)?;
+        for _ in 0..open {
+            self.expect(")")?;
+        }
+        Ok(parsed)
     }
 
     /// One or more elements with commas between them.

@@ -104,7 +104,8 @@ impl Statement {
 }
 
 fn select(parser: &mut Parser<'_>) -> Result<(String, Select), BadInput> {
-    let columns = if parser.accept("*") { None } else { Some(columns(parser.list(Parser::path)?)?) };
+    let column = |parser: &mut Parser<'_>| parser.bracketed(Parser::path);
+    let columns = if parser.accept("*") { None } else { Some(columns(parser.list(column)?)?) };
     parser.expect("FROM")?;
     let table = table_name(&parser.name()?)?;
     let index = if parser.accept(".") { Some(parser.name()?) } else { None };
@@ -117,7 +118,7 @@ fn select(parser: &mut Parser<'_>) -> Result<(String, Select), BadInput> {
         parser.expect("BY")?;
         order = parser.list(|parser| {
             Ok(Order {
-                attribute: parser.name()?,
+                attribute: parser.bracketed(Parser::name)?,
                 is_descending: !parser.accept("ASC") && parser.accept("DESC"),
             })
         })?;
@@ -170,7 +171,7 @@ fn insert(parser: &mut Parser<'_>) -> Result<(String, Write), BadInput> {
     }
     let table = written_table(parser)?;
     parser.expect("VALUE")?;
-    let item = literal::item(parser)?;
+    let item = parser.bracketed(literal::item)?;
     Ok((table, Write::Insert { json: item.to_stored()?, size: item.size(), outline: item.into_outline() }))
 }
 
