@@ -188,6 +188,9 @@ describe("the page", { concurrency: 2 }, () => {
     await sees(page, "summary", "Switching a history on waits for n3");
     await page.getByRole("link", { name: "Keyspaces" }).click();
     await sees(page, "#keyspace-list tr", /^shop.*lag \d+ s$/);
+    const [, earliest] = (await page.innerText("#keyspace-list")).match(/(\S+Z) to now/) ?? [];
+    assert.ok(Math.abs(Date.now() - Date.parse(earliest ?? "")) < 600_000, `shop is restorable from ${earliest}`);
+    await sees(page, "#keyspace-list tr", /^late.*–\s*enabling$/);
     await sees(page, "#keyspace-list", "Histories keep changes for 24 h");
     assert.doesNotMatch(await page.innerText("#keyspace-list"), /@history/);
     await isReadable(page, "histories");

@@ -47,6 +47,9 @@ export function clock(ms, now = ms) {
   return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, ${time}`;
 }
 
+/** A time that can be pasted into a command. It is rounded up to a second, because it is the first of a range. @param {number} ms */
+export const earliestTime = (ms) => new Date(Math.ceil(ms / 1000) * 1000).toISOString().replace(".000Z", "Z");
+
 /** The first three names, and the number of the others. @param {{name: string}[]} things */
 export function names(things) {
   const all = things.map((thing) => thing.name).sort(compareNames);

@@ -1,8 +1,8 @@
 // The table of keyspaces. Those that refuse requests come first, and internal ones last.
 
-/** @import { Level, Policy, Snapshot, Status } from "./types.js" */
+/** @import { History, Level, Policy, Snapshot, Status } from "./types.js" */
 import { badge, cut, h, more, muted, table } from "./dom.js";
-import { compareNames, count, duration, number, percent, size } from "./format.js";
+import { compareNames, count, duration, earliestTime, number, percent, size } from "./format.js";
 import { LEVELS } from "./nodes.js";
 
 const SHOWN = 25;
@@ -29,6 +29,14 @@ function optionsOf(policy) {
   return lines.length ? lines.map((line) => h("div", { class: "option", title: line }, line)) : "–";
 }
 
+/** The times to which a keyspace can be restored, and the state of its history. @param {History | undefined} history */
+function historyCells(history) {
+  return [
+    history?.earliest_ms == null ? "–" : `${earliestTime(history.earliest_ms)} to now`,
+    history?.state === "open" ? `lag ${duration(history.lag_ms)}` : history?.state ?? "–",
+  ];
+}
+
 /** @param {Snapshot} data @param {string} filter @param {boolean} showsAll */
 export function keyspaceTable({ status, policies }, filter, showsAll) {
   const backups = new Map(status.backups.map((backup) => [backup.keyspace, `${duration(backup.age_ms)} ago`]));
@@ -43,10 +51,7 @@ export function keyspaceTable({ status, policies }, filter, showsAll) {
   const hasSites = status.sites.length > 0;
   const { window_ms = 0, bytes = 0, histories = [] } = status.history ?? {};
   /** @param {string} keyspace */
-  const historyOf = (keyspace) => {
-    const history = histories.find((of) => of.keyspace === keyspace && of.state !== "closed");
-    return history?.state === "open" ? `lag ${duration(history.lag_ms)}` : history?.state ?? "–";
-  };
+  const historyOf = (keyspace) => histories.find((of) => of.keyspace === keyspace && of.state !== "closed");
   const hasHistories = histories.length > 0;
   const rows = found.slice(0, showsAll ? Infinity : SHOWN).map(({ name, stored, policy, state }) => [
     cut(name), badge(...state), kindOf(policy), policy && `${policy.n} / ${policy.r} / ${policy.w}`,
@@ -54,15 +59,16 @@ export function keyspaceTable({ status, policies }, filter, showsAll) {
     number(stored?.live_rows), number(stored?.dead_rows), stored ? size(stored.live_bytes + stored.dead_bytes) : "–",
     backups.get(name) ?? (policy?.internal ? "not needed" : "never"),
     ...hasSites ? [lags(name).join(", ") || "–"] : [],
-    ...hasHistories ? [historyOf(name)] : [],
+    ...hasHistories ? historyCells(historyOf(name)) : [],
   ]);
   return [
     table("Keyspaces", [
       "Keyspace", "State", "Kind", ["n / r / w", "number"], "Options",
       ["Live rows", "number wide"], ["Dead rows", "number wide"], ["Size", "number wide"], ["Last backup", "number"], ...hasSites ? ["Lag of sites"] : [],
-      ...hasHistories ? ["History"] : [],
+      ...hasHistories ? ["Restorable", "History"] : [],
     ], rows),
     more("keyspaces", rows.length, found.length),
-    hasHistories && muted(`Histories keep changes for ${duration(window_ms)}, and have about ${size(bytes)}.`),
+    hasHistories && muted(`Histories keep changes for ${duration(window_ms)}, and have about ${size(bytes)}. `
+      + "`quoral history restore KEYSPACE --at TIME --as NAME` restores a keyspace."),
   ];
 }
