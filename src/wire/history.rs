@@ -1,7 +1,7 @@
 //! Histories, their positions and their changes as messages. A node writes them, and the command line reads changes back for backups.
 
 use crate::api::expires_for_wire;
-use crate::api::history::{HistoriesView, LogView};
+use crate::api::history::{FoundLog, HistoriesView, LogView};
 use crate::proto;
 use crate::ring::histories::{ClockStep, Fate, Histories, Log, LogState};
 use crate::ring::layout::ClusterMap;
@@ -16,9 +16,25 @@ use crate::version::cas::outbox::{Change, Image, Origin};
 use crate::version::hlc::Stamp;
 use crate::version::payload::Payload;
 
-pub fn position(log: LogId, shard: Shard, at: LogPosition) -> proto::HistoryPosition {
+pub fn position(found: &FoundLog, shard: Shard, at: LogPosition) -> proto::HistoryPosition {
     let LogPosition { page: PageId { volume, number }, place } = at;
-    proto::HistoryPosition { log: log.0, shard: shard.0.into(), volume: volume.0, page: number, place }
+    proto::HistoryPosition {
+        log: found.id.0,
+        shard: shard.0.into(),
+        volume: volume.0,
+        page: number,
+        place,
+        created_ms: found.log.created.0,
+    }
+}
+
+/// Refuses a position of another log with the same id. `created` is that of the log that has the id here.
+pub fn check_origin(field: &str, told: proto::HistoryPosition, created: WallMs) -> Result<(), Invalid> {
+    if told.created_ms == 0 || told.created_ms == created.0 {
+        return Ok(());
+    }
+    let began = WallMs(told.created_ms).utc();
+    Err(Invalid::new(field, format!("is of a history that began at {began} in another cluster")))
 }
 
 /// The part of a position by which those of one shard are ordered.

@@ -6344,6 +6344,10 @@ pub struct HistoryPosition {
     pub page: u32,
     #[prost(uint32, tag = "5")]
     pub place: u32,
+    /// As in HistoryInfo. A cluster that is set up anew gives the same ids to other histories, and refuses the position because of this
+    /// field. 0 is not checked.
+    #[prost(uint64, tag = "30")]
+    pub created_ms: u64,
 }
 /// Chooses a history, and some of its shards.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

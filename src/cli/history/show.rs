@@ -108,11 +108,12 @@ fn parse_from(text: &str) -> Result<Begin, String> {
 /// Returns the positions in the shards of `ends`. One beyond its end would make a history look quiet.
 fn check_cursor(
     cursor: &Cursor,
+    history: &HistoryInfo,
     key: &[u8],
     ends: &[HistoryPosition],
 ) -> Result<Vec<HistoryPosition>, CliError> {
     let chosen: Vec<u32> = ends.iter().map(|end| end.shard).collect();
-    let from = cursor.positions_for("--from", key, &chosen)?;
+    let from = cursor.positions_for("--from", WallMs(history.created_ms), key, &chosen)?;
     let is_beyond = |at: &HistoryPosition| {
         ends.iter().any(|end| end.shard == at.shard && read_position(*end) < read_position(*at))
     };
@@ -215,7 +216,9 @@ impl ShowArgs {
         let from = match &self.from {
             Begin::Now => ends.clone(),
             Begin::Time(time) => shards::seek(client, found, Some(Start::TimeMs(time.0))).await?.positions,
-            Begin::Cursor(cursor) if !cursor.positions.is_empty() => check_cursor(cursor, &key, &ends)?,
+            Begin::Cursor(cursor) if !cursor.positions.is_empty() => {
+                check_cursor(cursor, &history, &key, &ends)?
+            }
             Begin::Oldest | Begin::Cursor(_) => shards::seek(client, found, None).await?.positions,
         };
         Ok(Plan { history, key, from, ends, undrained })

@@ -22,7 +22,9 @@ use crate::types::log_position::{LogPosition, Shard};
 use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
-use crate::wire::history::{change, clock_step, histories_status, info, position, read_position, read_shard};
+use crate::wire::history::{
+    change, check_origin, clock_step, histories_status, info, position, read_position, read_shard,
+};
 
 /// The gRPC service of one node.
 pub struct HistoryService<H>(pub Arc<H>);
@@ -53,7 +55,7 @@ pub fn read_request(
 fn positions(found: &FoundLog, shards: Vec<Shard>, all: Vec<LogPosition>) -> proto::HistoryPositions {
     proto::HistoryPositions {
         history: Some(info(&found.map.modes.histories, found.id, &found.log)),
-        positions: shards.into_iter().zip(all).map(|(shard, at)| position(found.id, shard, at)).collect(),
+        positions: shards.into_iter().zip(all).map(|(shard, at)| position(found, shard, at)).collect(),
         clock_steps: found.map.modes.histories.clock_steps.iter().copied().map(clock_step).collect(),
     }
 }
@@ -111,15 +113,19 @@ impl<H: HistoryHandler> Histories for HistoryService<H> {
         request: Request<proto::ReadHistoryRequest>,
     ) -> Result<Response<proto::ReadHistoryResponse>, Status> {
         let (call, message) = split(request)?;
+        let from = message.from.unwrap_or_default();
         let request = read_request(message, call.time).map_err(convert::invalid)?;
         let (log, shard) = (request.log, request.shard);
         let page = self.0.read_history(&call.caller, request).await.map_err(|f| convert::status(&f))?;
+        let found =
+            self.0.find_history(&call.caller, "", Some(log)).await.map_err(|f| convert::status(&f))?;
+        check_origin("from", from, found.log.created).map_err(convert::invalid)?;
         let held = hold(&*self.0, Some(&call.admitted), page.bytes()).map_err(|f| convert::status(&f))?;
         let changes =
-            page.changes.into_iter().map(|(at, key, one)| change(position(log, shard, at), &key, one));
+            page.changes.into_iter().map(|(at, key, one)| change(position(&found, shard, at), &key, one));
         let mut response = Response::new(proto::ReadHistoryResponse {
             changes: changes.collect(),
-            next: Some(position(log, shard, page.next)),
+            next: Some(position(&found, shard, page.next)),
             at_end: page.is_at_end,
             closed: page.is_closed,
         });

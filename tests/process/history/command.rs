@@ -132,6 +132,8 @@ async fn errors_lead_to_the_next_step() {
         format!("history show shop --from {}", history_cursor::write(&Vec::from_iter(positions), b""))
     };
     fails(2, &changed(|at| HistoryPosition { page: at.page + 9, ..at }), "beyond the end");
+    fails(2, &changed(|at| HistoryPosition { created_ms: at.created_ms - 1, ..at }), "in another cluster");
+    quoral(&cluster, 0, &changed(|at| HistoryPosition { created_ms: 0, ..at }));
     // The first map began no log. So this one looks as if it was dropped.
     fails(8, &changed(|at| HistoryPosition { log: 1, ..at }), "no longer has");
 }

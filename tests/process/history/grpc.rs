@@ -60,6 +60,9 @@ async fn a_shard_is_read_between_positions_and_bad_ones_are_refused() {
         node.read_history(ReadHistoryRequest { limit: 1, ..of_a }).await.expect("a change").into_inner();
     assert!(first.changes == answer.changes[..1] && !first.at_end, "{first:?}");
 
+    let released = read(HistoryPosition { created_ms: 0, ..end });
+    assert_eq!(node.read_history(released).await.expect("nothing").into_inner().next, Some(end));
+
     let other_shard = Some(HistoryPosition { shard: end.shard + 1, ..end });
     for (request, code, part) in [
         (ReadHistoryRequest::default(), Code::InvalidArgument, "from"),
@@ -72,6 +75,7 @@ async fn a_shard_is_read_between_positions_and_bad_ones_are_refused() {
         (read(HistoryPosition { volume: u32::MAX, ..oldest }), Code::InvalidArgument, "beyond the end"),
         (read(HistoryPosition { volume: 0, ..oldest }), Code::InvalidArgument, "before the beginning"),
         (read(HistoryPosition { log: u64::MAX, ..oldest }), Code::InvalidArgument, "never had"),
+        (read(HistoryPosition { created_ms: 1, ..oldest }), Code::InvalidArgument, "another cluster"),
         (read(HistoryPosition { log: 1, ..oldest }), Code::OutOfRange, "no longer"),
     ] {
         assert_refused(&node.read_history(request).await.expect_err(part), code, &[part]);

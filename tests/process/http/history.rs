@@ -56,17 +56,23 @@ fn a_loop_of_gets_brings_each_change_once() {
     assert_eq!(serde_json::from_str::<Value>(printed.lines().next().expect("a line")).expect("JSON"), *put);
 
     let cursor = answer["cursor"].as_str().expect("a cursor");
-    let positions = history_cursor::read(cursor).expect("a cursor").positions.into_iter();
+    let changed = |change: fn(HistoryPosition) -> HistoryPosition| {
+        let positions = history_cursor::read(cursor).expect("a cursor").positions.into_iter().map(change);
+        history_cursor::write(&Vec::from_iter(positions), b"")
+    };
+    let released = changed(|at| HistoryPosition { created_ms: 0, ..at });
+    assert_eq!(page(&format!("cursor={released}"))["cursor"], page(&format!("cursor={cursor}"))["cursor"]);
+    let foreign = changed(|at| HistoryPosition { created_ms: at.created_ms - 1, ..at });
     // The first map began no log. So this one looks as if it was dropped.
-    let dropped =
-        history_cursor::write(&Vec::from_iter(positions.map(|at| HistoryPosition { log: 1, ..at })), b"");
+    let dropped = changed(|at| HistoryPosition { log: 1, ..at });
     for (path, status, part) in [
         ("default:history".to_owned(), 400, "has no history"),
         ("absent:history".into(), 404, "no keyspace"),
         ("shop:history/k0".into(), 400, "parameter key"),
         ("shop:history?from=yesterday".into(), 400, "from"),
         ("shop:history?from=2999-01-01T00:00:00Z".into(), 400, "time zone"),
-        (format!("shop:history?from={}", begins_ms / 1_000), 400, "not seconds"),
+        ("shop:history?from=2026-03-01+14:05".into(), 400, "with its zone"),
+        (format!("shop:history?cursor={foreign}"), 400, "in another cluster"),
         ("shop:history?key=".into(), 400, "key"),
         ("shop:history?limit=0".into(), 400, "limit"),
         ("shop:history?cursor=".into(), 400, "cursor"),

@@ -80,7 +80,8 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
         Some(cursor) => check_cursor(&found, &wanted, &cursor)?,
         None => begin(&call, &found, &wanted, start).await?,
     };
-    let Gathered { changes, bytes, cursor, is_at_end, is_closed } = gather(&call, &wanted, from).await?;
+    let Gathered { changes, bytes, cursor, is_at_end, is_closed } =
+        gather(&call, &found, &wanted, from).await?;
     let cursor = history_cursor::write(&cursor, wanted.key.as_deref().unwrap_or_default());
     let held = hold(&*call.node, Some(&admitted), bytes)?;
     let answer = answer::json(&*call.node, bytes, held, move |json| {
@@ -126,7 +127,7 @@ fn read_cursor(text: &str) -> Result<Cursor, Invalid> {
 fn check_cursor(found: &FoundLog, wanted: &Wanted, cursor: &Cursor) -> Result<Vec<HistoryPosition>, Invalid> {
     let key = wanted.key.as_deref();
     let shards = Vec::from_iter(found.shards(key).iter().map(|shard| u32::from(shard.0)));
-    cursor.positions_for("cursor", key.unwrap_or_default(), &shards)
+    cursor.positions_for("cursor", found.log.created, key.unwrap_or_default(), &shards)
 }
 
 /// It drains first, so that a client finds the write that it has just made.
@@ -142,10 +143,15 @@ async fn begin(
     if start != Start::End {
         all = seek_all(&*call.node, &call.caller, found.id, &shards, start, left()).await?;
     }
-    Ok(shards.into_iter().zip(all).map(|(shard, at)| position(found.id, shard, at)).collect())
+    Ok(shards.into_iter().zip(all).map(|(shard, at)| position(found, shard, at)).collect())
 }
 
-async fn gather(call: &HttpCall, wanted: &Wanted, from: Vec<HistoryPosition>) -> Result<Gathered, Failure> {
+async fn gather(
+    call: &HttpCall,
+    found: &FoundLog,
+    wanted: &Wanted,
+    from: Vec<HistoryPosition>,
+) -> Result<Gathered, Failure> {
     let left = || wanted.deadline.saturating_duration_since(Instant::now());
     // A further shard needs this much time, or its read could fail an answer that has changes already.
     let needed = left() / 2;
@@ -156,9 +162,9 @@ async fn gather(call: &HttpCall, wanted: &Wanted, from: Vec<HistoryPosition>) ->
             return Ok(Gathered { is_at_end: false, is_closed: false, ..all });
         }
         let from = all.cursor[0];
-        let (log, shard) = (LogId(from.log), read_shard("cursor", from)?);
+        let shard = read_shard("cursor", from)?;
         let read = HistoryRead {
-            log,
+            log: found.id,
             shard,
             from: read_position(from),
             until: None,
@@ -167,13 +173,13 @@ async fn gather(call: &HttpCall, wanted: &Wanted, from: Vec<HistoryPosition>) ->
             timeout: left(),
         };
         let page = call.node.read_history(&call.caller, read.validate()?).await?;
-        all.cursor[0] = position(log, shard, page.next);
+        all.cursor[0] = position(found, shard, page.next);
         all.cursor.rotate_left(1);
         all.bytes += page.bytes();
         all.is_at_end &= page.is_at_end;
         all.is_closed &= page.is_closed;
         for (at, key, one) in page.changes {
-            all.changes.push(change(position(log, shard, at), &key, one));
+            all.changes.push(change(position(found, shard, at), &key, one));
         }
     }
     Ok(all)
