@@ -173,12 +173,12 @@ pub fn whole<N: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> Re
     }
 }
 
-/// Parses a duration such as `250ms`, `5s`, `10m`, `2h` or `7d`. A plain number means seconds.
+/// Parses a duration such as `250ms`, `5s`, `1h30m` or `7d`. A plain number means seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let has_unit = !text.ends_with(|c: char| c.is_ascii_digit());
-    let text = if has_unit { text.to_owned() } else { format!("{text}s") };
+    let is_plain = text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let text = if is_plain { format!("{text}s") } else { text.to_owned() };
     match units::read(&text, &units::TIMES) {
-        None => Err("is not a time such as 500ms, 5s, 10m, 2h or 7d".to_owned()),
+        None => Err("is not a time such as 500ms, 5s, 10m, 1h30m or 7d".to_owned()),
         Some(ms) if ms > DURATION_MAX_DAYS * 86_400_000 => {
             Err(format!("must be at most {DURATION_MAX_DAYS}d"))
         }
@@ -212,7 +212,7 @@ mod tests {
         {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "s", "-1s", "1.5s", "5 s", "5y", "99999999999999999999s"] {
+        for text in ["", "s", "-1s", "1h30", "5 ", "5y", "99999999999999999999s"] {
             let error = parse_duration(text).expect_err(text);
             assert!(error.contains("is not a time"), "{error}");
         }

@@ -21,6 +21,7 @@
 //! - [`storage_conformance`], [`storage_model`], [`storage_disk`], [`storage_file_systems`]: the storage engines, also
 //!   after crashes.
 //! - [`storage_space`]: the space of deleted data comes back.
+//! - [`times`]: dates and durations as people write them.
 //! - [`fuzz_corpora`]: what fuzzing found, replayed.
 
 mod backup;
@@ -46,3 +47,4 @@ mod storage_disk;
 mod storage_file_systems;
 mod storage_model;
 mod storage_space;
+mod times;

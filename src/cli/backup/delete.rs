@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::store_args::StoreArgs;
 use super::terminal::Terminal;
-use super::times::{now, parse_keep, parse_moment};
+use super::times::{now, parse_keep};
 use crate::backup::catalog::{Catalog, backup_of};
 use crate::backup::hold::release_all;
 use crate::backup::manifest::{MANIFEST_BYTES, Manifest};
@@ -23,6 +23,7 @@ use crate::cli::columns::{count, show_size, table};
 use crate::cli::global::Global;
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 use crate::cli::request::millis;
+use crate::text::date::parse_date;
 use crate::types::time::WallMs;
 
 /// Delete old backups, but never the newest good one of a keyspace.
@@ -74,7 +75,7 @@ enum Named {
 
 fn parse_backup(text: &str) -> Result<Named, String> {
     let file = Path::new(text).file_name().and_then(|name| ManifestName::parse(name.to_str()?));
-    let ended = parse_moment(text).ok().filter(|_| text.contains(':'));
+    let ended = parse_date(text);
     file.map(Named::File)
         .or(ended.map(Named::Ended))
         .ok_or_else(|| "must be a time as `quoral backup list` shows it, or the file of a manifest".into())

@@ -52,8 +52,8 @@ pub struct RestoreArgs {
     new_name: Option<String>,
     /// Restore the state of this time. [default: the newest backup]
     ///
-    /// A time such as 2026-03-01T14:05:00Z, or how long ago, such as 10m. A keyspace whose changes of that time
-    /// are not saved gets the last backup that had ended by then.
+    /// A time such as 2026-03-01T14:05:00Z, a Unix time, or how long ago, such as 1h30m. A keyspace whose changes of
+    /// that time are not saved gets the last backup that had ended by then.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Option<WallMs>,
     /// Also restore users and their rights, without tokens.

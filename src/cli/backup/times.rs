@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cli::global::{parse_duration, parse_ttl};
-use crate::cli::request::millis;
+use crate::cli::global::parse_ttl;
 use crate::clock::{Clock as _, SystemClock};
-use crate::text::date::parse_date;
+use crate::text::date;
 use crate::types::time::WallMs;
 
 /// The clock of this machine, which may differ from the cluster's.
@@ -13,17 +12,9 @@ pub fn now() -> WallMs {
     SystemClock::default().wall()
 }
 
-pub fn ago(time: Duration) -> WallMs {
-    WallMs(now().0.saturating_sub(millis(time)))
-}
-
-/// Parses `--at`. A file with a time may have a byte order mark, and end in CRLF.
+/// Parses `--at`.
 pub fn parse_moment(text: &str) -> Result<WallMs, String> {
-    let text = text.trim_start_matches('\u{feff}').trim();
-    let earlier = parse_duration(text).ok().filter(|_| text.ends_with(char::is_alphabetic)).map(ago);
-    parse_date(text).or(earlier).ok_or_else(|| {
-        "must be a time with its zone, such as 2026-03-01T14:05:00Z, or how long ago, such as 10m".into()
-    })
+    date::parse_moment(text, now()).ok_or_else(|| format!("must be {}", date::MOMENTS))
 }
 
 /// Someone who types `--keep 14` means days or backups. Seconds would delete nearly all of them.
@@ -53,7 +44,7 @@ mod tests {
         for text in ["\u{feff}1970-01-02T00:00:00.000Z\r", "1970-01-02 02:00:00+02:00", "1970-01-02T00:00Z"] {
             assert_eq!(parse_moment(text), Ok(WallMs(86_400_000)), "{text}");
         }
-        assert!(parse_moment("1d").is_ok_and(|moment| moment < ago(Duration::from_secs(80_000))));
+        assert!(parse_moment("1d").is_ok_and(|moment| moment.0 < now().0 - 80_000_000));
         for text in ["", "1405", "2026-03-01T14:05:00", "2026-02-30T00:00:00Z", "1969-01-01T00:00:00Z"] {
             assert!(parse_moment(text).is_err(), "{text}");
         }

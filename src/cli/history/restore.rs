@@ -41,7 +41,7 @@ pub struct RestoreArgs {
     /// The keyspaces with a history, also dropped ones. They stay as they are.
     #[arg(value_name = "KEYSPACE")]
     sources: Vec<String>,
-    /// A time with its zone, or how long ago, such as 10m. [default: now]
+    /// A time with its zone, as `date` or a log prints it, a Unix time, or how long ago, such as 1h30m. [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment, requires = "sources")]
     at: Option<WallMs>,
     /// Each new keyspace has the name of its source and this.

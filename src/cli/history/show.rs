@@ -29,7 +29,7 @@ use crate::cli::signals::Signals;
 use crate::cli::stdout::{self, LAST_LINES_WITHIN, Stdout};
 use crate::proto::seek_history_request::Start;
 use crate::proto::{HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest, StatusRequest};
-use crate::text::date::check_past;
+use crate::text::date::{MOMENTS, check_past};
 use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
 use crate::types::policy::check_long_name;
@@ -63,7 +63,7 @@ pub struct ShowArgs {
     key: Option<OsString>,
     /// Begin with the oldest change, with the next write, at a time, or after a cursor.
     ///
-    /// A time has its zone, such as 2026-03-01T14:05:00Z, or says how long ago, such as 10m.
+    /// A time has its zone, such as 2026-03-01T14:05:00Z, is a Unix time, or says how long ago, such as 1h30m.
     #[arg(long, value_name = "start|now|TIME|CURSOR", default_value = "start", value_parser = parse_from)]
     from: Begin,
     /// Wait for further changes, until Ctrl-C.
@@ -98,9 +98,7 @@ fn parse_from(text: &str) -> Result<Begin, String> {
             .map(Begin::Cursor)
             .or_else(|| parse_moment(text).ok().map(Begin::Time))
             .ok_or_else(|| {
-                "must be start, now, a time with its zone, such as 2026-03-01T14:05:00Z, how long ago, such as 10m, or a \
-                 cursor that `quoral history show` has printed"
-                    .into()
+                format!("must be start, now, {MOMENTS}, or a cursor that `quoral history show` has printed")
             }),
     }
 }

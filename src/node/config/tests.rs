@@ -127,7 +127,7 @@ fn values_out_of_bounds_are_refused_with_limit_and_value() {
         &["q.toml:14", "limits.value_bytes", "16777216", "16777217"],
     );
     refuses(&add("[limits]\nvalue_bytes = -1"), &[], &["is -1"]);
-    refuses(&add("[limits]\nvalue_bytes = \"1 MiB\""), &[], &["whole number", "\"1 MiB\""]);
+    refuses(&add("[limits]\nvalue_bytes = \"1 MB\""), &[], &["whole number", "\"1 MB\""]);
     refuses(&add("[limits]\nrequests_in_flight = 0"), &[], &["limits.requests_in_flight", "is 0", "65536"]);
     refuses(&add("[clock]\nmax_skew_ms = 60001"), &[], &["clock.max_skew_ms", "60000", "60001"]);
     refuses(&add("[clock]\nmax_skew_ms = 0"), &[], &["is 0", "from 1"]);

@@ -30,8 +30,11 @@ fn a_loop_of_gets_brings_each_change_once() {
         let whole = page(&query);
         assert!(whole.get("begins_ms").is_none() && whole["enabling"] == false, "{query}: {whole}");
     }
-    let dated = page(&format!("from={}&key=k0", WallMs(begins_ms).utc()));
-    assert_eq!(dated["changes"].as_array().map(Vec::len), Some(2), "{dated}");
+    let date = WallMs(begins_ms).utc();
+    for from in [date.replace('Z', "+UTC"), date, (begins_ms / 1_000).to_string(), "1h30m".into()] {
+        let dated = page(&format!("from={from}&key=k0"));
+        assert_eq!(dated["changes"].as_array().map(Vec::len), Some(2), "{dated}");
+    }
     let mut numbers = BTreeSet::new();
     loop {
         let changes = answer["changes"].as_array().expect("a list");

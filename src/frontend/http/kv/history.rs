@@ -17,10 +17,9 @@ use crate::api::history::{FoundLog, HistoryRead, Start};
 use crate::frontend::admission::{Reads, hold};
 use crate::frontend::grpc::history::{only, seek_all};
 use crate::frontend::http::problem::Problem;
-use crate::frontend::http::query::parse_millis;
 use crate::proto::{HistoryChange, HistoryImage, HistoryPosition};
 use crate::ring::histories::LogState;
-use crate::text::date::{check_past, parse_date};
+use crate::text::date::{MOMENTS, check_past, parse_moment};
 use crate::text::escape::excerpt;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
@@ -100,21 +99,15 @@ pub async fn page(call: HttpCall) -> Result<Response, Problem> {
 fn start(call: &HttpCall) -> Result<Start, Invalid> {
     let text = call.query.text("from")?.unwrap_or("start");
     let now = (call.node.guard().now)();
-    let refused = |expected: &str| {
-        Invalid::new("from", format!("is \"{}\", must be {expected}", excerpt(text.as_bytes())))
+    let refused = || {
+        let problem = format!("must be start, now, {MOMENTS}. In a URL, a + is written %2B");
+        Invalid::new("from", format!("is \"{}\", {problem}", excerpt(text.as_bytes())))
     };
-    let time = match (text, text.parse::<u64>(), parse_millis("from", text.as_bytes())) {
-        ("start", ..) => return Ok(Start::Oldest),
-        ("now", ..) => return Ok(Start::End),
-        (_, Ok(number), _) if SECONDS.contains(&number) => return Err(refused("milliseconds since 1970, not seconds")),
-        (_, Ok(ms), _) => WallMs(ms),
-        (_, _, Ok(ago)) => WallMs(now.believed.0.saturating_sub(ago)),
-        _ => parse_date(text).ok_or_else(|| {
-            refused(
-                "start, now, how long ago, such as 10m, milliseconds since 1970, or a time with its zone, such as \
-                 2026-03-01T14:05:00Z or 2026-03-01T15:05:00%2B01:00",
-            )
-        })?,
+    let time = match (text, text.parse::<u64>()) {
+        ("start", _) => return Ok(Start::Oldest),
+        ("now", _) => return Ok(Start::End),
+        (_, Ok(ms)) if !SECONDS.contains(&ms) => WallMs(ms),
+        _ => parse_moment(text, now.believed).ok_or_else(refused)?,
     };
     check_past(time, now.latest).map_err(|problem| Invalid::new("from", problem))?;
     Ok(Start::Time(time))
