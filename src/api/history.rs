@@ -25,6 +25,11 @@ pub enum Start {
     Time(WallMs),
     /// No later than the first change with a greater stamp. It fails if such a change may have been dropped.
     Above(Stamp),
+    /// Where the records of a stream end between two positions that are kept, as in `ChangeEnds`.
+    AfterRecords {
+        from: LogPosition,
+        until: LogPosition,
+    },
 }
 
 /// Asks for the next changes of one shard.

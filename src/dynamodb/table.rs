@@ -82,6 +82,14 @@ pub struct Units {
     pub write: Option<i64>,
 }
 
+impl Capacity {
+    /// Whether Amazon keeps such a table in one partition, which serves 3 000 read units or 1 000 write units.
+    pub fn fits_one_partition(self) -> bool {
+        let Some(Units { read: Some(read), write: Some(write) }) = self.provisioned else { return false };
+        read.saturating_add(write.saturating_mul(3)) <= 3_000
+    }
+}
+
 /// Reads a field of an extended schema. In `postcard` it has no bytes.
 fn only_in_json<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     if from.is_human_readable() { T::deserialize(from) } else { Ok(T::default()) }

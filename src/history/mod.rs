@@ -59,6 +59,7 @@ pub mod cut;
 pub mod dating;
 pub mod filer;
 pub mod lanes;
+pub mod look_back;
 pub mod lookout;
 pub mod page;
 pub mod ranges;

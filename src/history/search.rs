@@ -15,6 +15,8 @@ use crate::version::hlc::Stamp;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     End,
+    /// The last page of the volume. The search must be of that volume alone.
+    Seal,
     /// The first page with a greater stamp.
     StampAbove(Stamp),
     /// The first page of this era with this wall time or a later one, or else the first of a later era.
@@ -28,6 +30,7 @@ impl Goal {
     fn is_reached_by(self, page: &Page) -> bool {
         match self {
             Goal::End => false,
+            Goal::Seal => page.is_seal,
             Goal::StampAbove(stamp) => page.greatest_stamp > stamp,
             Goal::WallFrom { era, wall } => (page.era, page.greatest_wall) >= (era, wall),
         }

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::kept::Dropped;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
+use crate::types::change_ends::DroppedEnds;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
 use crate::types::limits::HISTORY_WINDOW;
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
@@ -38,6 +39,9 @@ pub struct Histories {
     pub upkeep: Option<(MapVersion, MapVersion)>,
     /// The oldest first.
     pub clock_steps: Vec<ClockStep>,
+    /// The encoded map has them in a section of their own.
+    #[serde(skip)]
+    pub dropped_ends: DroppedEnds,
 }
 
 /// A jump of the cluster's time (`src/ring/clock_steps.rs`). The manifests of backups store it too.

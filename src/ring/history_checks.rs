@@ -56,6 +56,9 @@ impl ClusterMap {
         if kept.count() != histories.logs.values().filter_map(Log::dropped).count() || self.keeps_too_much() {
             return Err(Invalid::new("dropped keyspaces", "are too many, or don't fit the logs"));
         }
+        if !self.has_sound_dropped_ends() {
+            return Err(Invalid::new("dropped ends", "are too many, or need a higher level"));
+        }
         let mut with_newer_log = BTreeSet::new();
         for (id, log) in histories.logs.iter().rev() {
             check_long_name("name", &log.name)?;

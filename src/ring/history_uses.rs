@@ -188,10 +188,14 @@ impl ClusterMap {
         }
         let is_empty = is_new && !self.modes.restoring.contains_key(&keyspace.id);
         let open = LogState::Open { since: Stamp::at(update.now), wall: update.now };
+        // At Amazon the stream of a small table has one shard, and some consumers read no other.
+        let is_small =
+            self.modes.tables.get(&keyspace.id).is_some_and(|table| table.capacity.fits_one_partition());
+        let usual_shards = if is_small && update.wanted.is_none() { 1 } else { HISTORY_SHARDS };
         let log = Log {
             keyspace: keyspace.id,
             name: name.clone(),
-            shards: update.shards.unwrap_or(HISTORY_SHARDS),
+            shards: update.shards.unwrap_or(usual_shards),
             created: update.now,
             first_volume: self.volume_for(keyspace, update.now)?,
             state: if is_empty { open } else { LogState::Enabling },

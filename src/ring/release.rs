@@ -104,6 +104,8 @@ pub struct Brings {
     /// Whether the hint of a fallback is delivered at any age, because all nodes wait for it before they purge (`src/hinted/reports.rs`).
     /// A sloppy scan finds only the hints that were stored from this level on (`src/hinted/ranges.rs`).
     pub ageless_hints: bool,
+    /// Whether the cluster map says where the dropped changes of histories end (`src/ring/dropped_ends.rs`).
+    pub dropped_ends: bool,
     /// Whether a delete without a context reads its `siblings` key first. Older releases return an empty context for an absent key, so
     /// a delete with that would remove values that its client has not seen.
     pub reading_deletes: bool,
@@ -172,6 +174,7 @@ impl ReleaseLevel {
             ready_indexes: level >= 14,
             history: level >= 14,
             ageless_hints: level >= 15,
+            dropped_ends: level >= 15,
             reading_deletes: level >= 15,
             distinct_first_attempts: level >= 15,
             kept_drops: level >= 15,

@@ -41,6 +41,7 @@ const HISTORIES: u8 = 11;
 const RESTORES: u8 = 12;
 /// The logs whose keyspaces are kept, and those that are discarded.
 const FATES: u8 = 13;
+const DROPPED_ENDS: u8 = 15;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -80,6 +81,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(RESTORES, restores)?;
     let fates = histories.logs.iter().filter_map(|(id, log)| Some((*id, log.fate.clone()?)));
     sections.put(FATES, &BTreeMap::from_iter(fates))?;
+    sections.put(DROPPED_ENDS, &histories.dropped_ends)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -106,6 +108,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
     for (id, log) in &mut modes.histories.logs {
         log.fate = fates.remove(id);
     }
+    modes.histories.dropped_ends = sections.get(DROPPED_ENDS)?;
     let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
     for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {
         tables.insert(id, serde_json::from_str(&json).map_err(|_| postcard::Error::SerdeDeCustom)?);

@@ -395,6 +395,12 @@ pub const HISTORY_WINDOW_MAX: Duration = Duration::from_secs(35 * 24 * 3_600);
 pub const HISTORY_SHARDS: u16 = 4;
 /// The most shards of a history. A sequence number has three digits for the shard.
 pub const HISTORY_SHARDS_MAX: u16 = 256;
+/// The most shards for which the cluster map says where their dropped changes end. Each takes about 8 bytes, and at most 30.
+pub const DROPPED_ENDS_MAX: usize = 16_384;
+/// How much of a shard is read in search of its last record. Only writes that leave their values as they were lie behind that record.
+pub const LOOK_BACK_BYTES: usize = 64 << 20;
+/// Each page counts so much more against [`LOOK_BACK_BYTES`], because it takes a round trip.
+pub const LOOK_BACK_PAGE_BYTES: usize = 16 << 10;
 /// The most bytes that logs and streams take in the cluster map, which is always sent whole. That is room for about 4 000 streams.
 pub const HISTORY_MAP_BYTES: usize = 1 << 20;
 /// The most volumes. About six are usual. After the window was lengthened, the earlier ones stay for the new window too.

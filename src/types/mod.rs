@@ -7,6 +7,7 @@
 
 pub mod attribute;
 pub mod backlog;
+pub mod change_ends;
 pub mod characters;
 pub mod decimal;
 pub mod disk;

@@ -191,6 +191,7 @@ def test_the_stream_of_a_deleted_table_can_be_finished(cluster, table, stream):
     assert [stream.follow(iterator)[1] for iterator in iterators] == [None] * len(iterators)
     for shard in stream.describe()["Shards"]:
         end = shard["SequenceNumberRange"]["EndingSequenceNumber"]
+        assert all(sequence_number(last) == end for last in stream.of_shard(shard["ShardId"])[-1:])
         assert stream.follow(stream.iterator(shard["ShardId"], "AFTER_SEQUENCE_NUMBER", SequenceNumber=end)) == (
             [],
             None,

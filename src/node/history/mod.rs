@@ -6,10 +6,12 @@
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
 //! - [`erasing`] deletes the pages of discarded logs.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
+//! - [`change_ends`] finds the last changes of shards, for the readers of quiet and closed ones.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
 //! - [`memory`] keeps what all of them read within one budget.
 //! - [`restore_start`] begins a restore, and [`restores`] carries it out. [`clock_steps`] notes the jumps of the time for them.
 
+pub mod change_ends;
 pub mod clock_steps;
 pub mod drain;
 pub mod enabling;

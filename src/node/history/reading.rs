@@ -5,6 +5,7 @@
 //!    whatever is written there, also a seal or an empty page.
 //! 2. A position beyond the end is refused. Otherwise its reader would silently miss the changes before it.
 //! 3. A poll at the end costs one get of an absent key, while the last page is in the cache.
+//! 4. A position in a dropped volume is refused, unless it lies behind all dropped changes (`src/ring/dropped_ends.rs`).
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::history::page::Page;
 use crate::history::search::Goal;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
+use crate::types::change_ends::resume;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::LogId;
 use crate::types::limits::{PAGES_AT_ONCE, SCAN_PAGE_BYTES};
@@ -119,6 +121,9 @@ impl History {
         let map = self.map_for(id).await?;
         let log = log_in(&map, id, Some(shard))?;
         let start = map.modes.histories.start_of(log);
+        let dropped = map.modes.histories.dropped_ends_of(id, log, shard);
+        let from = resume(from, dropped.changes, LogPosition::start_of(start));
+        let request = &HistoryRead { from, ..request.clone() };
         let page = HistoryPage { changes: Vec::new(), next: from, is_at_end: false, is_closed: false };
         let mut answer = Answer { request, page, bytes: 0, passed_pages: 0, passed_bytes: 0 };
         if !answer.has_reached_until() {
@@ -221,6 +226,9 @@ impl History {
         match start {
             Start::Oldest => Ok(LogPosition::start_of(oldest)),
             Start::End => self.end_of(log, shard, deadline).await,
+            Start::AfterRecords { from, until } => {
+                Ok(Box::pin(self.look_back(log, shard, from..until, deadline)).await?.records)
+            }
             Start::Time(time) => {
                 let era = Era::for_reader(&map.modes.histories.clock_steps, time);
                 let goal = Goal::WallFrom { era: era.begin.stamp, wall: time };
@@ -276,7 +284,7 @@ impl History {
         Ok(first.map_or(LogPosition::start_of(page.next(id)), |(place, _)| LogPosition { page: id, place }))
     }
 
-    async fn cached_page(
+    pub(super) async fn cached_page(
         &self,
         log: LogId,
         shard: Shard,

@@ -77,12 +77,19 @@ impl History {
             Due::Add => Upkeep::Add(self.coordinator.clock.wall()),
             Due::NoteAges => Upkeep::NoteAges,
         };
+        let mut ends = None;
+        if let Due::Drop(number) = due {
+            ends = Some(Box::pin(self.ends_before_drop(seen, number)).await);
+        }
         let next = |map: &ClusterMap, _: bool| -> Result<Option<ClusterMap>, Failure> {
             let is_same = map.modes.histories.volumes == seen.modes.histories.volumes;
             if !is_same || !rotation::due(map, elapsed).contains(&due) {
                 return Ok(None);
             }
-            let next = map.after_upkeep(&step, elapsed);
+            let mut next = map.after_upkeep(&step, elapsed);
+            if let Some(ends) = &ends {
+                next = next.map(|next| next.with_dropped_ends(ends.clone()));
+            }
             next.map(Some).map_err(|why| Failure::with_text(Cause::Unavailable, why.to_string()))
         };
         Box::pin(maps.change(links, next)).await

@@ -67,7 +67,7 @@ fn pass_the_window(cluster: &Cluster, path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
+async fn each_front_end_refuses_a_dropped_position_only_if_its_reader_has_missed_something() {
     let Some(library) = faketime() else { return };
     let cluster = start(&library, &[]);
     let node = &cluster.nodes[0];
@@ -78,7 +78,7 @@ async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
             "TableName": "shop",
             "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
             "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
-            "BillingMode": "PAY_PER_REQUEST",
+            "ProvisionedThroughput": { "ReadCapacityUnits": 1, "WriteCapacityUnits": 1 },
             "StreamSpecification": { "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" },
         }),
     );
@@ -89,14 +89,24 @@ async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
         json!({ "StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON" });
     let iterator = ask("GetShardIterator", &horizon);
     let put = |id: &str| ask("PutItem", &json!({ "TableName": "shop", "Item": { "id": { "S": id } } }));
-    assert_eq!(put("old"), json!({}));
+    // The second write changes nothing, so it is a change of the history, but no record of the stream.
+    assert_eq!([put("old"), put("old")], [json!({}), json!({})]);
     let lines = objects(&quoral(&cluster, 0, "history show shop --cursors -o json"));
     let cursor = lines[0]["cursor"].as_str().expect("the first line is a cursor");
     let old = lines.iter().find_map(|line| line["time_ms"].as_u64()).expect("a change");
+    let at_end = lines.iter().rev().find_map(|line| line["cursor"].as_str()).expect("a cursor");
+    let first = objects(&quoral(&cluster, 0, "history show shop --cursors --limit 1 -o json"));
+    let between = first.iter().rev().find_map(|line| line["cursor"].as_str()).expect("a cursor");
+    let mut after_record = horizon.clone();
+    after_record["ShardIteratorType"] = "AFTER_SEQUENCE_NUMBER".into();
+    after_record["SequenceNumber"] =
+        ask("GetRecords", &iterator)["Records"][0]["dynamodb"]["SequenceNumber"].take();
 
     pass_the_window(&cluster, &format!("/v1/shop:history?cursor={cursor}"));
 
-    assert!(quoral(&cluster, 8, &format!("history show shop --from {cursor}")).contains("no longer has"));
+    for from in [cursor, between] {
+        assert!(quoral(&cluster, 8, &format!("history show shop --from {from}")).contains("no longer has"));
+    }
     let from = history_cursor::read(cursor).expect("a cursor").positions.pop();
     let read = ReadHistoryRequest { from, ..Default::default() };
     let answer = HistoriesClient::new(channel(node.client)).read_history(read).await;
@@ -116,4 +126,16 @@ async fn each_front_end_refuses_a_position_in_a_dropped_volume() {
     let keys = page["changes"].as_array().expect("a list").iter().map(|change| &change["key"]);
     assert_eq!(Vec::from_iter(keys), ["new"]);
     assert!(page["begins_ms"].as_u64() >= Some(old), "{page}");
+
+    // So does one that has read all that was dropped.
+    assert!(quoral(&cluster, 0, &format!("history show shop --from {at_end}")).contains("\tnew\t"));
+    let resumed = ask("GetRecords", &ask("GetShardIterator", &after_record));
+    assert_eq!(resumed["Records"][0]["dynamodb"]["Keys"]["id"]["S"], "new", "{resumed}");
+
+    // A closed shard ends at its last record.
+    assert_eq!(put("new"), json!({}));
+    ask("UpdateTable", &json!({ "TableName": "shop", "StreamSpecification": { "StreamEnabled": false } }));
+    let closed = ask("DescribeStream", &json!({ "StreamArn": arn }));
+    let range = &closed["StreamDescription"]["Shards"][0]["SequenceNumberRange"];
+    assert_eq!(range["EndingSequenceNumber"], resumed["Records"][0]["dynamodb"]["SequenceNumber"]);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::sample::Index;
-use quoral::dynamodb::table::Table;
+use quoral::dynamodb::table::{Table, Units};
 use quoral::ring::histories::{
     Histories, HistoryUpdate, LogState, Recovery, StreamEnd, StreamUpdate, StreamView,
 };
@@ -321,4 +321,23 @@ fn changed_bytes_of_the_section_are_refused_or_are_exactly_another_map() {
             prop_assert_eq!(other.encode(), bytes);
         }
     });
+}
+
+#[test]
+fn a_table_that_has_one_partition_at_amazon_gets_one_shard() {
+    let _guard = keep_out();
+    let shards = |units: Option<(i64, i64)>, history: HistoryUpdate| {
+        let mut schema = table();
+        schema.capacity.provisioned =
+            units.map(|(read, write)| Units { read: Some(read), write: Some(write) });
+        let mut spec = keyspace("t", Some(history));
+        spec.modes.table = Some(schema.into());
+        log(&changed(&cluster(3), KeyspaceChange::Create(spec)), "t").shards
+    };
+    let stream = || begin(StreamView::KeysOnly, Vec::new());
+    assert_eq!([shards(Some((1_500, 500)), stream()), shards(Some((5, 5)), recovery(None))], [1, 1]);
+    for units in [None, Some((1_501, 500)), Some((i64::MAX, i64::MAX))] {
+        assert_eq!(shards(units, stream()), 4, "{units:?}");
+    }
+    assert_eq!(shards(Some((5, 5)), wanted(true)), 4);
 }

@@ -12,9 +12,10 @@ use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::quorum::Quorum;
 use quoral::ring::transition::staging::{ClusterEdit, EditError};
 use quoral::ring::volumes::{Filed, Upkeep};
+use quoral::types::change_ends::{ChangeEnds, DroppedEnds};
 use quoral::types::ids::{LogId, NodeId};
 use quoral::types::limits::VOLUMES_MAX;
-use quoral::types::log_position::VolumeNumber;
+use quoral::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use quoral::types::time::{Mono, WallMs};
 use quoral::version::hlc::Stamp;
 use rand::rngs::StdRng;
@@ -210,6 +211,25 @@ fn a_drop_moves_the_beginning_of_the_window_above_all_that_it_loses() {
     let map = steps.into_iter().fold(map, |map, step| after(&map, step));
     assert_eq!(log(&map, "a").state, LogState::Open { since: stamp, wall });
     assert_eq!(map.modes.histories.start_of(log(&map, "a")).volume, VolumeNumber(2));
+}
+
+#[test]
+fn the_ends_of_dropped_changes_do_not_outlast_the_next_drop() {
+    let _guard = keep_out();
+    let map = with_log(3);
+    let id = LogId(map.version.0);
+    let start_of = |volume| LogPosition::start_of(PageId::first_of(VolumeNumber(volume)));
+    let without = |map: ClusterMap, volume| {
+        let steps = [Upkeep::Add(NOW), Upkeep::Seal(VolumeNumber(volume)), Upkeep::DropOldest(Filed::new())];
+        steps.into_iter().fold(map, |map, step| after(&map, step))
+    };
+    let ends_of =
+        |map: &ClusterMap, shard| map.modes.histories.dropped_ends_of(id, log(map, "a"), Shard(shard));
+    let quiet = ChangeEnds::at(start_of(1));
+    let ends = DroppedEnds { before: VolumeNumber(2), logs: [(id, vec![quiet])].into() };
+    let map = without(map, 1).with_dropped_ends(ends);
+    assert_eq!([ends_of(&map, 0), ends_of(&map, 1)], [quiet, ChangeEnds::at(start_of(2))]);
+    assert_eq!(ends_of(&without(map, 2), 0), ChangeEnds::at(start_of(3)));
 }
 
 #[test]

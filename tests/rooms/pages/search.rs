@@ -58,6 +58,7 @@ fn a_search_finds_what_a_walk_finds_even_with_an_old_map() {
             Goal::End => true,
             Goal::StampAbove(stamp) => page.greatest_stamp <= stamp,
             Goal::WallFrom { wall, .. } => page.greatest_wall < wall,
+            Goal::Seal => !page.is_seal,
         };
         let early = pages.iter().take_while(is_early).count();
         let page = pages.get(early).map_or(end, |(id, _)| *id);

@@ -17,6 +17,7 @@ use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
 use quoral::ring::volumes::Upkeep;
 use quoral::types::attribute::{KeyAttribute, ScalarType};
+use quoral::types::change_ends::{ChangeEnds, DroppedEnds};
 use quoral::types::ids::{KeyspaceId, LogId, MapVersion};
 use quoral::types::index::Index;
 use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
@@ -98,6 +99,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         newest_volume: VolumeNumber(2),
         upkeep: Some((MapVersion(2), MapVersion(3))),
         clock_steps: Vec::new(),
+        ..Histories::default()
     };
     let section: &[&[u8]] = &[
         // There is no window, and there are two logs.
@@ -115,6 +117,17 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         &[2, 1, 2, 3, 0],
     ];
     assert_section(&map, 11, section);
+}
+
+#[test]
+fn the_ends_of_dropped_changes_have_these_bytes_from_level_15_on() {
+    let _guard = keep_out();
+    let ends = ChangeEnds { changes: position(1, 300, 4)[0], records: position(1, 5, 6)[0] };
+    let dropped = DroppedEnds { before: VolumeNumber(2), logs: [(LogId(2), vec![ends])].into() };
+    let map = map_with_log().with_dropped_ends(dropped);
+    assert!(ClusterMap::decode(&map.encode()).is_err(), "a node of level 14 could not read it");
+    let map = ClusterMap { level: ReleaseLevel(15), ..map };
+    assert_section(&map, 15, &[&[2, 1, 2, 1], &[1, 0xac, 2, 4], &[1, 5, 6]]);
 }
 
 #[test]

@@ -400,7 +400,7 @@ fn a_node_with_an_old_map_does_not_refuse_a_position_in_a_new_volume() {
 
 #[test]
 #[ignore = "long: ./check full runs it"]
-fn the_end_of_a_shard_stays_a_position_until_its_volume_is_dropped() {
+fn a_reader_passes_a_seal_but_no_dropped_change() {
     apart!();
     let mut scene = Scene::new();
     let reader = scene.reader;
@@ -420,7 +420,7 @@ fn the_end_of_a_shard_stays_a_position_until_its_volume_is_dropped() {
         scene.stage.cluster.run_for(100);
     }
     let stage = &mut scene.stage;
-    assert_eq!(reader.read(stage, old_end).map_err(|status| status.code()), Err(Code::OutOfRange));
+    assert_eq!(reader.read(stage, reader.start).map_err(|status| status.code()), Err(Code::OutOfRange));
     assert_eq!(
         reader.seek(stage, Some(Start::AboveStamp(1))).map_err(|status| status.code()),
         Err(Code::OutOfRange)

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use super::known::KnownStream;
 use super::names::{SHARD_ID_CHARS, StreamName, shard_id, view_name};
-use crate::api::history::Start;
 use crate::dynamodb::error::BadInput;
 use crate::frontend::dynamodb::answer::{Answer, seconds};
 use crate::frontend::dynamodb::call::Call;
@@ -34,11 +33,7 @@ fn read_filter(field: Field<'_>) -> Result<String, BadInput> {
 async fn of_shard(call: &Call, known: &KnownStream, shard: Shard) -> Result<Value, ApiError> {
     let mut range = json!({ "StartingSequenceNumber": known.horizon(shard).sequence_number(shard) });
     if known.stream.ended.is_some() {
-        let end = match known.end(shard) {
-            Some(end) => end,
-            None => known.seek(call, shard, Start::End).await?,
-        };
-        range["EndingSequenceNumber"] = end.sequence_number(shard).into();
+        range["EndingSequenceNumber"] = known.last_record(call, shard).await?.sequence_number(shard).into();
     }
     Ok(json!({ "ShardId": shard_id(&known.stream, shard), "SequenceNumberRange": range }))
 }

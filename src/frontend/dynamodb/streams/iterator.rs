@@ -108,11 +108,11 @@ impl GetShardIterator {
             Place::Numbered { shard: other, .. } if other != shard => {
                 return Err(BadInput::parameter("SequenceNumber is of another shard").into());
             }
-            Place::Numbered { position, is_after, .. } => {
-                // The read also refuses a position that is trimmed or beyond the end.
-                let page = known.read(&call, shard, position, 1).await?;
-                let has_change = page.changes.first().is_some_and(|(first, ..)| *first == position);
-                if is_after && has_change { page.next } else { position }
+            Place::Numbered { position, is_after: true, .. } => known.after(&call, shard, position).await?,
+            Place::Numbered { position, is_after: false, .. } => {
+                // The read refuses a position that is trimmed or beyond the end.
+                known.read(&call, shard, position, 1).await?;
+                position
             }
         };
         Ok(Answer::of("ShardIterator", ShardIterator { stream: self.stream, shard, position }.text(&call)))

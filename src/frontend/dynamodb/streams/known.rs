@@ -7,6 +7,7 @@ use crate::frontend::dynamodb::call::Call;
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::ring::histories::{Log, LogState, Stream};
 use crate::ring::layout::ClusterMap;
+use crate::types::change_ends::resume;
 use crate::types::ids::LogId;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::log_position::{LogPosition, PageId, Shard};
@@ -18,6 +19,8 @@ pub struct KnownStream {
     pub stream: Stream,
     /// What the log had before this position was dropped.
     oldest: LogPosition,
+    /// Where the dropped records of each shard end.
+    dropped: Vec<LogPosition>,
 }
 
 impl KnownStream {
@@ -25,12 +28,14 @@ impl KnownStream {
         let histories = &map.modes.histories;
         histories.logs.iter().filter(|(_, log)| log.name == name.table).find_map(|(id, log)| {
             let stream = log.streams.iter().find(|stream| StreamName::of(&log.name, stream) == *name)?;
+            let dropped = log.all_shards().map(|shard| histories.dropped_ends_of(*id, log, shard).records);
             Some(KnownStream {
                 name: name.clone(),
                 id: *id,
                 log: log.clone(),
                 stream: stream.clone(),
                 oldest: LogPosition::start_of(histories.start_of(log)),
+                dropped: dropped.collect(),
             })
         })
     }
@@ -87,6 +92,41 @@ impl KnownStream {
         Some(self.horizon(shard).max(*end))
     }
 
+    fn dropped_end(&self, shard: Shard) -> LogPosition {
+        self.dropped.get(usize::from(shard.0)).copied().unwrap_or(self.oldest)
+    }
+
+    /// The last record of a shard that is closed, even if it is dropped. If none is known, it is the end of the shard.
+    pub async fn last_record(&self, call: &Call, shard: Shard) -> Result<LogPosition, ApiError> {
+        let from = self.horizon(shard);
+        let until = match self.end(shard) {
+            Some(end) => end,
+            None => self.seek(call, shard, Start::End).await?,
+        };
+        let mut behind = self.seek(call, shard, Start::AfterRecords { from, until }).await?;
+        if behind == self.oldest {
+            behind = self.dropped_end(shard);
+        }
+        let last = behind.place.checked_sub(1).map(|place| LogPosition { place, ..behind });
+        Ok(last.filter(|last| *last >= self.begin(shard)).unwrap_or(until))
+    }
+
+    /// The position behind the record that a client has named.
+    pub async fn after(
+        &self,
+        call: &Call,
+        shard: Shard,
+        record: LogPosition,
+    ) -> Result<LogPosition, ApiError> {
+        let behind = LogPosition { place: record.place.saturating_add(1), ..record };
+        let from = if record < self.oldest { behind } else { record };
+        let page = self.read(call, shard, from, 1).await?;
+        Ok(match page.changes.first() {
+            Some((first, ..)) if *first == record => page.next,
+            Some(_) | None => from,
+        })
+    }
+
     fn up_to_end(&self, shard: Shard, position: LogPosition) -> LogPosition {
         self.end(shard).map_or(position, |end| end.min(position))
     }
@@ -131,7 +171,7 @@ impl KnownStream {
         let request = HistoryRead {
             log: self.id,
             shard,
-            from: self.up_to_end(shard, from),
+            from: self.up_to_end(shard, resume(from, self.dropped_end(shard), self.oldest)),
             until: self.end(shard),
             partition_key: None,
             most,

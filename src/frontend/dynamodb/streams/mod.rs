@@ -8,6 +8,7 @@
 //! 4. A stream that is `ENABLING` has its shards already, and can be read.
 //! 5. After a node has read changes, it asks a majority whether the stream is still open. The log may go on behind its end. So no write
 //!    that begins after the stream was disabled has a record. One that runs at that time may have a record behind the end.
+//! 6. A position is trimmed only if a record behind it is dropped. A consumer of a quiet shard has no newer sequence number to save.
 
 pub mod describe;
 pub mod iterator;
