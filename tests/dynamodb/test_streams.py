@@ -256,10 +256,18 @@ def test_bad_input(cluster, table, stream):
     assert cluster.post(headers_of("ListStreams"), json.dumps({})) == (400, "UnknownOperationException")
 
 
-def test_the_trigger_of_the_manual_goes_on_from_its_checkpoints(cluster, clients, table, stream):
+@pytest.fixture(scope="module")
+def checkpoints(clients):
+    return Table(clients, "Checkpoints").create()
+
+
+def trigger_of_the_manual():
     [program] = re.findall(r"```python\n(.*?boto3.*?)```", pathlib.Path("docs/history.md").read_text(), re.DOTALL)
-    checkpoints = Table(clients, "Checkpoints").create()
-    command = [sys.executable, "-c", program, stream.arn]
+    return program
+
+
+def test_the_trigger_of_the_manual_goes_on_from_its_checkpoints(cluster, checkpoints, table, stream):
+    command = [sys.executable, "-c", trigger_of_the_manual(), stream.arn]
     environment = os.environ | {"AWS_ENDPOINT_URL": cluster.urls[0]}
     table.put(pk="a")
     name = f"{stream.arn}/{shard_with_records(stream)}"
@@ -273,3 +281,33 @@ def test_the_trigger_of_the_manual_goes_on_from_its_checkpoints(cluster, clients
     table.delete_table()
     second = subprocess.check_output(command, env=environment, text=True, timeout=PATIENCE)
     assert second == "REMOVE {'pk': {'S': 'a'}}\n"
+
+
+FAILING_HANDLER = """
+def handler(event, context, calls=[]):
+    print(json.dumps(event), flush=True)
+    calls.append(event)
+    if len(calls) == 1:
+        raise RuntimeError("the whole batch fails")
+    numbers = [record["dynamodb"]["SequenceNumber"] for record in event["Records"]]
+    failed = {2: ["no number of this batch"], 3: numbers[:0:-1]}.get(len(calls), [])
+    return {"batchItemFailures": [{"itemIdentifier": number} for number in failed]}
+"""
+
+
+@pytest.mark.usefixtures("checkpoints")
+def test_the_trigger_of_the_manual_passes_lambdas_event_and_repeats_what_has_failed(cluster, table, stream):
+    table.set_ttl(True)
+    table.put(pk="a", data=b"\xff")
+    table.put(pk="a", ends=int(time.time()) - 1)
+    await_records(stream, 3)
+    table.delete_table()
+    program = re.sub(r"def handler.*\n(?: +.*\n)+", FAILING_HANDLER, trigger_of_the_manual())
+    environment = os.environ | {"AWS_ENDPOINT_URL": cluster.urls[0]}
+    printed = subprocess.check_output([sys.executable, "-c", program, stream.arn], env=environment, timeout=PATIENCE)
+    batches = [json.loads(line)["Records"] for line in printed.splitlines()]
+    put, _, expiry = first = batches[0]
+    assert batches == [first, first, first, first[1:]]
+    assert put["eventSourceARN"] == stream.arn and put["dynamodb"]["NewImage"]["data"] == {"B": "/w=="}
+    assert abs(put["dynamodb"]["ApproximateCreationDateTime"] - time.time()) < 3 * PATIENCE
+    assert expiry["userIdentity"] == {"type": "Service", "principalId": "dynamodb.amazonaws.com"}
