@@ -28,12 +28,11 @@ const LAYOUTS: [&str; 10] = [
 ];
 const TIMES_OF_DAY: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
 
-/// `CST` and `IST` are missing, because each is in wide use for several zones.
-const ZONES: [(&[&str], &str); 14] = [
-    (&["PST"], "-0800"),
+/// `CDT`, `CST`, `IST` and `PST` are missing, because `date` prints each of them for several zones.
+const ZONES: [(&[&str], &str); 13] = [
     (&["PDT", "MST"], "-0700"),
     (&["MDT"], "-0600"),
-    (&["CDT", "EST"], "-0500"),
+    (&["EST"], "-0500"),
     (&["EDT"], "-0400"),
     (&["UTC", "GMT", "WET"], "+0000"),
     (&["BST", "CET", "WEST"], "+0100"),
@@ -88,7 +87,7 @@ fn unix_ms(text: &str) -> Option<i64> {
 fn normalized(text: &str) -> String {
     // JavaScript, Java and emails explain the offset in brackets behind it.
     let text = match text.split_once(['(', '[']) {
-        Some((time, comment)) if comment.ends_with([')', ']']) => time,
+        Some((time, comment)) if comment.ends_with([')', ']']) && !comment.starts_with(['+', '-']) => time,
         Some(_) | None => text,
     };
     let text = text.replace(", ", " ").replace(',', ".");
@@ -113,7 +112,9 @@ fn in_any_layout(text: &str) -> Option<DateTime<FixedOffset>> {
     let weekdays = ["", "%A "];
     let formats = LAYOUTS.iter().flat_map(|layout| TIMES_OF_DAY.map(|time| layout.replace("TIME", time)));
     let mut formats = formats.flat_map(|format| weekdays.map(|weekday| format!("{weekday}{format}")));
-    formats.find_map(|format| DateTime::parse_from_str(text, &format).ok())
+    let date = formats.find_map(|format| DateTime::parse_from_str(text, &format).ok())?;
+    // A range of times, such as 14:05-15:05, looks like a time with an offset that no zone has.
+    (-12 * 3_600..=14 * 3_600).contains(&date.offset().local_minus_utc()).then_some(date)
 }
 
 /// Fails for a time that is further ahead than clocks may differ. The text follows the name of an option.
