@@ -37,6 +37,12 @@ function historyCells(history) {
   ];
 }
 
+/** @param {History} history */
+function droppedLine({ keyspace, earliest_ms, dropped_ms }) {
+  if (earliest_ms == null || dropped_ms == null) return [];
+  return [muted(`The dropped keyspace ${keyspace} can be restored to a time from ${earliestTime(earliest_ms)} to ${new Date(dropped_ms).toISOString()}.`)];
+}
+
 /** @param {Snapshot} data @param {string} filter @param {boolean} showsAll */
 export function keyspaceTable({ status, policies }, filter, showsAll) {
   const backups = new Map(status.backups.map((backup) => [backup.keyspace, `${duration(backup.age_ms)} ago`]));
@@ -70,5 +76,6 @@ export function keyspaceTable({ status, policies }, filter, showsAll) {
     more("keyspaces", rows.length, found.length),
     hasHistories && muted(`Histories keep changes for ${duration(window_ms)}, and have about ${size(bytes)}. `
       + "`quoral history restore KEYSPACE --at TIME --as NAME` restores a keyspace."),
+    ...histories.slice(showsAll ? 0 : -SHOWN).flatMap(droppedLine),
   ];
 }

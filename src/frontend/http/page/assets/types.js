@@ -71,7 +71,7 @@
  * @property {{name: string}[]} waits_for
  */
 
-/** @typedef {{keyspace: string, state: string, earliest_ms: number | null, lag_ms: number, waits_for: string[]}} History */
+/** @typedef {{keyspace: string, state: string, earliest_ms: number | null, dropped_ms: number | null, lag_ms: number, waits_for: string[]}} History */
 /** @typedef {{disk: {size: number, free: number} | null, requests: Point | null, jobs: Job[]}} Details */
 /** @typedef {{work: string, state: string, done: number, left: number, unit: string, reason: string, backlog_ms?: number | null}} Job */
 /** @typedef {Record<"live_rows" | "dead_rows" | "live_bytes" | "dead_bytes", number>} Size */
