@@ -191,7 +191,7 @@ impl ClusterMap {
         // At Amazon the stream of a small table has one shard, and some consumers read no other.
         let is_small =
             self.modes.tables.get(&keyspace.id).is_some_and(|table| table.capacity.fits_one_partition());
-        let usual_shards = if is_small && update.wanted.is_none() { 1 } else { HISTORY_SHARDS };
+        let usual_shards = if is_small && update.stream.is_some() { 1 } else { HISTORY_SHARDS };
         let log = Log {
             keyspace: keyspace.id,
             name: name.clone(),

@@ -1,10 +1,12 @@
 //! Finds where the changes of shards end: in a volume that is about to be dropped (`src/ring/dropped_ends.rs`), and in a closed stream.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use super::History;
 use crate::history::look_back::{LookBack, Wanted};
 use crate::history::search::{Goal, Search};
+use crate::ring::histories::{Log, LogState};
 use crate::ring::layout::ClusterMap;
 use crate::types::change_ends::{ChangeEnds, DroppedEnds};
 use crate::types::error::Failure;
@@ -13,8 +15,8 @@ use crate::types::limits::{DROPPED_ENDS_MAX, TIMEOUT_DEFAULT};
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use crate::types::time::Mono;
 
-/// After so many failed searches, a volume is dropped without the other ends. A full disk may be waiting for that drop.
-const FAILURES_MAX: usize = 4;
+/// After this time, a volume is dropped without the other ends. A full disk may be waiting for that drop.
+const SEARCHES_WITHIN: Duration = Duration::from_secs(30);
 
 impl History {
     /// The ends for the map that drops the `oldest` volume of `map`.
@@ -25,7 +27,12 @@ impl History {
         let histories = &map.modes.histories;
         let mut found = DroppedEnds { before: oldest.next(), ..DroppedEnds::default() };
         let [start, end] = [oldest, oldest.next()].map(PageId::first_of).map(LogPosition::start_of);
-        let logs = histories.logs.iter().filter(|(_, log)| log.first_volume <= oldest);
+        let outlives_volume = |log: &Log| match log.state {
+            LogState::Enabling | LogState::Open { .. } => true,
+            LogState::Closed { last_volume } => last_volume > oldest && !log.is_discarded(),
+        };
+        let logs =
+            histories.logs.iter().filter(|(_, log)| log.first_volume <= oldest && outlives_volume(log));
         let mut shards = Vec::new();
         for (id, log) in logs {
             for shard in log.all_shards() {
@@ -33,16 +40,14 @@ impl History {
             }
         }
         shards.truncate(DROPPED_ENDS_MAX);
-        let mut failures = 0;
+        let clock = &self.coordinator.clock;
+        let give_up_at = clock.mono() + SEARCHES_WITHIN;
         for (id, shard, earlier) in shards {
-            let ends = loop {
-                let deadline = self.coordinator.clock.mono() + TIMEOUT_DEFAULT;
-                match self.look_back(id, shard, start..end, deadline).await {
-                    Ok(ends) => break ends,
-                    Err(_) if failures < FAILURES_MAX => failures += 1,
-                    Err(_) => return found,
-                }
-            };
+            if clock.mono() >= give_up_at {
+                break;
+            }
+            let searched = self.look_back(id, shard, start..end, clock.mono() + TIMEOUT_DEFAULT).await;
+            let ends = searched.unwrap_or(ChangeEnds::at(end));
             found.logs.entry(id).or_default().push(ends.or_earlier(start, earlier));
         }
         found

@@ -93,7 +93,10 @@ impl KnownStream {
     }
 
     fn dropped_end(&self, shard: Shard) -> LogPosition {
-        self.dropped.get(usize::from(shard.0)).copied().unwrap_or(self.oldest)
+        let of_log = self.dropped.get(usize::from(shard.0)).copied().unwrap_or(self.oldest);
+        // The log may have gone on after the stream.
+        let of_stream = self.stream.ended.as_ref().and_then(|ended| ended.ends.get(usize::from(shard.0)));
+        of_stream.map_or(of_log, |end| of_log.min(*end))
     }
 
     /// The last record of a shard that is closed, even if it is dropped. If none is known, it is the end of the shard.
@@ -103,7 +106,10 @@ impl KnownStream {
             Some(end) => end,
             None => self.seek(call, shard, Start::End).await?,
         };
-        let mut behind = self.seek(call, shard, Start::AfterRecords { from, until }).await?;
+        // One unreadable page must not keep a consumer from listing the other shards.
+        let Ok(mut behind) = self.seek(call, shard, Start::AfterRecords { from, until }).await else {
+            return Ok(until);
+        };
         if behind == self.oldest {
             behind = self.dropped_end(shard);
         }
