@@ -38,7 +38,7 @@ impl Ranges {
         (self.copied..end).step_by(self.width as usize).map(range).collect()
     }
 
-    /// The wanted ranges are copied. `pages` is how many the longest one had.
+    /// The wanted ranges are copied. `pages` is 1 if none of them had a second page.
     pub fn advance(&mut self, pages: u32) {
         self.copied = self.end();
         self.width = if pages > 1 { 1 } else { self.partitions.count().min(self.width * GROWTH) };

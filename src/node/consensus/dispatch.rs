@@ -32,11 +32,9 @@ use crate::version::cas::receipts::Obstacle;
 /// How many keys of a scan or a purge are settled at a time. They share their syncs.
 const SETTLED_AT_ONCE: usize = 64;
 
-/// Whether a command stays with a silent coordinator until their link is down. A node that moves a large record seems silent, and each
-/// round of a rival would send that record to all replicas again. A trim does not show how large its record is.
-fn is_patient(command: &Command) -> bool {
-    matches!(command, Command::Trim(_)) || command.bytes() > 2 * VALUE_BYTES_DEFAULT
-}
+/// A command that moves more bytes stays with a silent coordinator until their link is down. A node that moves a large record seems
+/// silent, and each round of a rival would send that record to all replicas again.
+const PATIENT_ABOVE_BYTES: usize = 2 * VALUE_BYTES_DEFAULT;
 
 impl Consensus {
     /// Runs a command, on any node. If the owners of the key change meanwhile, it goes on with the new ones. Unlike
@@ -49,10 +47,27 @@ impl Consensus {
         is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
+        self.dispatch_moving(command.bytes(), route, key, command, is_in_doubt, deadline).await
+    }
+
+    /// The same for a command that does not show how many bytes it moves, such as a trim.
+    pub async fn dispatch_moving(
+        self: &Arc<Self>,
+        bytes: usize,
+        route: &Route,
+        key: &Key,
+        command: &Command,
+        is_in_doubt: &mut bool,
+        deadline: Mono,
+    ) -> Result<Decision, Failure> {
+        let is_patient = bytes > PATIENT_ABOVE_BYTES;
         let mut newer = None;
         loop {
             let route = newer.as_ref().unwrap_or(route);
-            let failure = match self.run_at_homes(route, key, command.clone(), is_in_doubt, deadline).await {
+            let failure = match self
+                .run_at_homes(route, key, command.clone(), is_patient, is_in_doubt, deadline)
+                .await
+            {
                 // The repeat was not judged, so an earlier attempt can still take effect.
                 Ok(decision) if *is_in_doubt && decision.result.outcome == Err(Obstacle::TooManyPinned) => {
                     Failure::early(Cause::TooFewAcks)
@@ -101,13 +116,13 @@ impl Consensus {
         route: &Route,
         key: &Key,
         mut command: Command,
+        is_patient: bool,
         is_in_doubt: &mut bool,
         deadline: Mono,
     ) -> Result<Decision, Failure> {
         let clock = &self.acceptor.clock;
         let mut homes = route.homes.to_vec();
         homes.retain(|node| self.is_reachable(*node));
-        let is_patient = is_patient(&command);
         if !is_patient {
             homes.sort_by_cached_key(|node| self.links.is_silent(*node));
         }

@@ -49,13 +49,15 @@ impl History {
         loop {
             let until =
                 deadline.unwrap_or_else(|| self.coordinator.clock.mono() + time_for(reserved.bytes()));
+            let is_repeat = reserved.bytes() > 0;
             let gate = Arc::new(Gate::new(reserved));
             let read = self.coordinator.read_majority(route, key, Some(gate.clone()), until).await;
             let (Err(_), Some(bytes)) = (&read, gate.refused()) else {
                 return (read.map(|(register, _)| register), gate.close());
             };
             drop(gate.close());
-            let waiting = self.memory.reserve(bytes);
+            // A record that has grown during the last wait may grow again, until its outbox is full.
+            let waiting = self.memory.reserve(if is_repeat { bytes + OUTBOX_BYTES } else { bytes });
             let got = match deadline {
                 Some(deadline) => timeout(self.time_left(deadline), waiting).await.ok(),
                 None => Some(waiting.await),
@@ -90,7 +92,7 @@ impl History {
     /// Waits for the memory of one round of a restore. Also returns how many pages the round may read, if each has the largest size.
     pub(super) async fn reserve_round(&self) -> (usize, Reservation) {
         let page_bytes = 2 * self.value_limit + OUTBOX_BYTES;
-        // A restore that is stuck should leave room for another one.
+        // A restore that is stuck should leave room for another one. With the largest values it can't.
         let pages = (RESTORE_MEMORY_BYTES / 2 / page_bytes).clamp(1, RESTORE_PAGES_AT_ONCE);
         (pages, self.restore_memory.reserve(pages * page_bytes).await)
     }

@@ -62,8 +62,11 @@ impl History {
         mut reserved: Reservation,
     ) -> Result<Option<Reserved>, Failure> {
         let deadline = self.coordinator.clock.mono() + time_for(reserved.bytes());
-        let decision =
-            self.consensus.dispatch(route, key, &Command::Trim(trim), &mut false, deadline).await?;
+        let command = Command::Trim(trim);
+        let decision = self
+            .consensus
+            .dispatch_moving(reserved.bytes(), route, key, &command, &mut false, deadline)
+            .await?;
         let found = decision.result.found;
         let changes = found.changes(trim.log);
         let fits = changes.is_empty() || reserved.try_grow_to(found.bytes());

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use super::History;
@@ -157,7 +158,8 @@ impl History {
         if pages.len() > 1 && self.page_cache.lock().get((log, shard, pages[0])).is_none() {
             let mut reads = Vec::new();
             for id in pages {
-                reads.push(self.cached_page(log, shard, id, deadline));
+                // A page that is too large for the cache must not stay until the last read has ended.
+                reads.push(self.cached_page(log, shard, id, deadline).map(drop));
             }
             join_all(reads).await;
         }

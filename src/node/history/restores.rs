@@ -157,9 +157,8 @@ impl Run<'_> {
         while ranges.copied() < self.map.partitions.count() && self.now() < self.note_at {
             let mut cursors =
                 Vec::from_iter(ranges.wanted().into_iter().zip(std::iter::repeat(Bytes::new())));
-            let mut rounds = 0;
+            let mut has_second_page = false;
             while !cursors.is_empty() {
-                rounds += 1;
                 let (width, _reserved) = self.history.reserve_round().await;
                 let began = self.now();
                 let mut scans = Vec::new();
@@ -168,6 +167,7 @@ impl Run<'_> {
                 }
                 let mut images = Vec::new();
                 for (range, mut page) in try_join_all(scans).await? {
+                    has_second_page |= page.cursor.is_some();
                     cursors.extend(page.cursor.take().map(|cursor| (range, cursor)));
                     images.extend(images_of(page, self.restore.cut));
                 }
@@ -176,7 +176,7 @@ impl Run<'_> {
                     return Ok(None);
                 }
             }
-            ranges.advance(rounds);
+            ranges.advance(1 + u32::from(has_second_page));
         }
         Ok(Some(Progress::Copied { target, partitions: ranges.copied(), items }))
     }

@@ -165,9 +165,9 @@ fn changes_are_filed_soon_after_their_filer_has_fallen_silent() {
     lose_a_filer(true);
 }
 
-/// A rival would send the whole record to all replicas again, and a node that moves a large one often seems silent.
+/// Only the trim of a large record waits, because a rival would send all of it again. The writes of a hot key wait for their trim.
 #[test]
-fn a_trim_waits_for_a_coordinator_that_is_silent_for_a_moment() {
+fn a_small_trim_does_not_wait_for_a_silent_coordinator() {
     apart!();
     let (mut stage, _) = stage_with_history(3);
     let written_ms = put_and_read_at_once(&mut stage, 0, "before");
@@ -192,7 +192,7 @@ fn a_trim_waits_for_a_coordinator_that_is_silent_for_a_moment() {
     stage.cluster.run_for(left_ms);
     assert_eq!(filed(&stage), KEYS as u64 + 1);
     let has_outbox = registers(&stage, filer, KEYSPACE).iter().any(|one| one.outbox.is_some());
-    assert!(has_outbox, "another coordinator has trimmed the key");
+    assert!(!has_outbox, "no other coordinator has trimmed the key");
     stage.cluster.sim.release(from.as_str(), to.as_str());
     assert_trimmed_before(&mut stage, silent_ms + 5_000);
 }
