@@ -2,13 +2,18 @@
 //!
 //! [`run`] adds histories, transfers and restores to a scenario of `tests/sim/cas`, and `tests/sim/mixed` uses them too. [`audit`] switches
 //! a history on and reads it, and [`checker`] judges it. [`scripts`] has short scenarios with one subject each, [`upkeep`] and [`filers`]
-//! have those of the jobs, and [`clocks`] those of wrong clocks. The environment variables are those of the swarm.
+//! have those of the jobs, and [`clocks`] those of wrong clocks. [`drops`], [`discards`] and [`full_disks`] have those of an
+//! operator, whose calls are in [`admin`]. The environment variables are those of the swarm.
 
+pub mod admin;
 pub mod audit;
 pub mod checker;
 mod checker_tests;
 mod clocks;
+mod discards;
+mod drops;
 mod filers;
+mod full_disks;
 pub mod readers;
 mod rights;
 mod run;

@@ -51,6 +51,8 @@ pub struct Host {
     pub leaves: AtomicBool,
     /// Its node lets time pass for the volumes of histories, until the newest one has this number.
     pub wanted_volumes: AtomicU32,
+    /// Its node adds this to the ages of all volumes, and then sets it to 0.
+    pub passed_ms: AtomicU64,
     /// How many times the host was started.
     pub(super) lives: AtomicU64,
     /// How many disks the host has lost.
@@ -96,6 +98,21 @@ impl Host {
                 return;
             }
             self.edits.lock().expect("no panic while it is held").pop_front();
+        }
+    }
+
+    async fn pass_time(&self, node: &Node) {
+        let passed = Duration::from_millis(self.passed_ms.load(Ordering::Relaxed));
+        if passed.is_zero() {
+            return;
+        }
+        let aged = |map: &ClusterMap, _: bool| -> Result<Option<ClusterMap>, Failure> {
+            let is_young = map.modes.histories.volumes.values().any(|volume| volume.age_ms < millis(passed));
+            Ok(is_young.then(|| map.after_upkeep(&Upkeep::NoteAges, passed).expect("ages are always valid")))
+        };
+        let service = node.service();
+        if service.maps.change(&service.coordinator.links, aged).await.is_ok() {
+            self.passed_ms.store(0, Ordering::Relaxed);
         }
     }
 
@@ -262,6 +279,7 @@ async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed
     host.ready.store(true, Ordering::Relaxed);
     while node.problem().is_none() {
         host.make_edits(&node).await;
+        host.pass_time(&node).await;
         host.age_volumes(&node).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -295,6 +313,7 @@ pub(super) fn add_host(
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
         leaves: AtomicBool::new(false),
         wanted_volumes: AtomicU32::new(0),
+        passed_ms: AtomicU64::new(0),
         lives: AtomicU64::new(0),
         disks: AtomicU64::new(0),
         ready: AtomicBool::new(false),
