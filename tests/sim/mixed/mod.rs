@@ -2,18 +2,21 @@
 //!
 //! [`scenario`] draws which keyspaces, interfaces and kinds of faults a seed has, and [`rounds`] when each fault comes. [`run`] plays
 //! that with the [`clients`], while [`owners`] lets nodes join and leave. [`checker`] judges the keys. Transactions, queries and
-//! [`histories`] have the checkers of their own workloads. The environment variables are those of the swarm.
+//! [`histories`] have the checkers of their own workloads. [`restores`] adds a keyspace that is dropped and restored, and [`truth`] judges
+//! its copies. The environment variables are those of the swarm.
 //!
-//! The faults stay within what Quoral promises to survive: one wrong clock at a time, and one lost disk.
+//! The faults stay within what Quoral promises to survive: one wrong clock at a time, and one lost disk. Only [`restores`] steps all clocks.
 
 mod checker;
 mod checker_tests;
 mod clients;
 mod histories;
 mod owners;
+mod restores;
 mod rounds;
 mod run;
 mod scenario;
+mod truth;
 
 use std::ops::Range;
 
@@ -61,6 +64,8 @@ pub fn first_find(canary: Canary, seeds: Range<u64>) -> Option<(u64, String)> {
     };
     seeds.map(scenario::draw).filter(|scenario| may_show(canary, scenario)).find_map(|mut scenario| {
         let seed = scenario.setup.seed;
+        // These canaries need no restores, which would only make the search slower.
+        scenario.restoring = None;
         println!("seed {seed}: {scenario}");
         scenario.setup.canary = Some(canary);
         let found = run::run(&scenario).1.err().filter(is_loss)?;
@@ -77,8 +82,12 @@ fn seeds() {
     let Some(seeds) = crate::seeds() else {
         // A second round or a change of the owners doubles the time of a seed.
         let is_short = |one: &Scenario| one.rounds.len() == 1 && !one.has_changes();
-        let short = (0..).filter(|seed| is_short(&scenario::draw(*seed))).take(2);
-        let seeds: Vec<u64> = effort(short.collect(), (0..20).collect());
+        let short = || (0..).map(scenario::draw).filter(is_short);
+        let plain = short().find(|one| one.restoring.is_none());
+        // Each restore adds a keyspace to each node, so a small cluster saves much time.
+        let restoring = short().find(|one| one.restoring.is_some() && one.setup.zones.len() == 3);
+        let quick = [plain, restoring].into_iter().flatten().map(|one| one.setup.seed);
+        let seeds: Vec<u64> = effort(quick.collect(), (0..20).collect());
         let seeds = seeds.into_iter().map(|seed| format!("{seed}..{}", seed + 1));
         let failed = run_each(TEST, crate::SEEDS, seeds.collect());
         return assert!(

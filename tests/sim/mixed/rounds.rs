@@ -14,7 +14,7 @@ use crate::nemesis::{Deed, HostFault, NetFault};
 /// How long the clients of a round write, in milliseconds.
 pub const BUSY_MS: u64 = 3_000;
 /// How wrong a wrong clock is. This is more than the longest TTL.
-const WRONG_BY_MS: u64 = 2 * 3_600_000;
+pub const WRONG_BY_MS: u64 = 2 * 3_600_000;
 /// A restart is shorter than this, and an outage longer.
 const RESTART_MS: u64 = 300;
 /// After so long a node has noticed that a link is cut.

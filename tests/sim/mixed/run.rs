@@ -16,6 +16,7 @@ use super::checker::{self, Promises};
 use super::clients::{Queries, Serving, User, transact};
 use super::histories;
 use super::owners::Owners;
+use super::restores::Restorer;
 use super::rounds::{BUSY_MS, Round};
 use super::scenario::{HOUR_MS, Lane, Scenario};
 use crate::cas::run::{Played, Totals};
@@ -58,6 +59,7 @@ struct Run<'a> {
     queries: Queries,
     transactions: Rc<RefCell<History>>,
     audits: Vec<Audit>,
+    restorer: Option<Restorer>,
     /// How many rounds have begun.
     rounds: usize,
     totals: Totals,
@@ -67,6 +69,9 @@ struct Run<'a> {
 pub fn run(scenario: &Scenario) -> Played {
     let mut run = Run::new(scenario);
     run.start_followers();
+    if let Some(restoring) = &scenario.restoring {
+        run.restorer = Some(Restorer::start(&mut run.stage, run.serving.clone(), restoring));
+    }
     for round in &scenario.rounds {
         run.play(round);
     }
@@ -113,6 +118,7 @@ impl Run<'_> {
             queries: Queries::default(),
             transactions: Rc::default(),
             audits: histories::audits(scenario),
+            restorer: None,
             rounds: 0,
             totals: Totals::default(),
         }
@@ -308,6 +314,9 @@ impl Run<'_> {
     }
 
     fn calm(&mut self) -> Result<(), String> {
+        if let Some(restorer) = &self.restorer {
+            restorer.stop(&self.stage);
+        }
         self.recover()?;
         self.totals.add("purged", self.stage.cluster.purged());
         for lane in self.scenario.lanes.iter().filter(|lane| lane.has_index) {
@@ -333,6 +342,9 @@ impl Run<'_> {
         }
         for audit in &self.audits {
             histories::judge(audit, &mut self.stage, &mut self.totals)?;
+        }
+        if let (Some(restorer), Some(restoring)) = (&self.restorer, &self.scenario.restoring) {
+            restorer.judge(&mut self.stage, restoring, !self.scenario.has_wrong_clock(), &mut self.totals)?;
         }
         Ok(())
     }

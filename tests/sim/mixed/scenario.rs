@@ -8,6 +8,7 @@ use quoral::types::policy::Conflicts;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::restores::Restoring;
 use super::rounds::{Fault, Kinds, Move, Round, Trouble};
 use crate::cas::scenario::purging;
 use crate::client::Port;
@@ -40,6 +41,7 @@ pub struct Scenario {
     pub has_transactions: bool,
     /// Whether the `cas` keyspaces get histories, in the first busy phase or before it.
     pub has_histories: bool,
+    pub restoring: Option<Restoring>,
     pub swarm: Mix,
     pub rounds: Vec<Round>,
 }
@@ -77,6 +79,7 @@ impl fmt::Display for Scenario {
             (self.has_deletes, "deletes"),
             (self.has_transactions, "transactions"),
             (self.has_histories, "histories"),
+            (self.restoring.is_some(), "restores"),
             (self.swarm != Mix::default(), "faults of the swarm"),
         ];
         for (_, name) in features.iter().filter(|(is_on, _)| *is_on) {
@@ -152,7 +155,7 @@ pub fn draw(seed: u64) -> Scenario {
     };
     let count = one_of(rng, [1, 1, 1, 2]);
     let loses_disk_in = rng.random_bool(0.25).then(|| rng.random_range(0..count));
-    let rounds =
+    let rounds: Vec<Round> =
         (0..count).map(|round| Round::draw(rng, nodes, kinds, loses_disk_in == Some(round))).collect();
     // The port of DynamoDB creates its table itself.
     let keyspaces = lanes.iter().filter(|lane| lane.port != Port::Dynamodb).map(|lane| lane.space.clone());
@@ -184,6 +187,7 @@ pub fn draw(seed: u64) -> Scenario {
         has_deletes,
         has_transactions,
         has_histories,
+        restoring: Restoring::draw(seed, &rounds),
         swarm: kinds.swarm,
         rounds,
     }
@@ -200,6 +204,7 @@ fn seeds_draw_each_feature_with_each_fault_and_stay_within_the_promises() {
             (scenario.has_ttls, "TTLs"),
             (scenario.has_transactions, "transactions"),
             (scenario.has_histories, "histories"),
+            (scenario.restoring.as_ref().is_some_and(|drawn| drawn.drops_ms.is_some()), "drops and restores"),
             (scenario.lanes.iter().any(|lane| lane.has_index), "indexes"),
         ];
         features.extend(others.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| name.to_string()));
@@ -213,5 +218,5 @@ fn seeds_draw_each_feature_with_each_fault_and_stay_within_the_promises() {
         let faults = scenario.rounds.iter().flat_map(|round| &round.faults);
         assert!(faults.filter(|fault| fault.trouble == Trouble::LostDisk).count() <= 1);
     }
-    assert_eq!((with_trouble.len(), with_change.len()), (10 * 9, 10 * 3));
+    assert_eq!((with_trouble.len(), with_change.len()), (11 * 9, 11 * 3));
 }
