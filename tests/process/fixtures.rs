@@ -69,7 +69,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" | "extended" | "transactions" | "history" => &[],
+        "index" | "dynamodb" | "extended" | "transactions" | "history" | "kept" => &[],
         _ => &[3],
     };
     let each_from = match kind {
@@ -77,6 +77,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "dynamodb" => 12,
         "transactions" => 13,
         "extended" | "history" => 14,
+        "kept" => 15,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
