@@ -179,6 +179,10 @@ pub enum Canary {
     WithdrawalOfOther,
     /// Rule 9 of consent: a replica consents to a rescue whatever its record is.
     RescueOfReplaced,
+    /// A restore believes the date of a change whose coordinator was in doubt about the time.
+    DoubtedDateCounts,
+    /// A restore believes the dates between a jump of the clocks and the jump that takes it back.
+    WrongEraCounts,
 }
 
 impl Canary {

@@ -95,6 +95,8 @@ pub struct FoundLog {
     pub id: LogId,
     pub log: Log,
     pub map: Arc<ClusterMap>,
+    /// The setting `clock.max_skew_ms`. A backup saves it with the changes.
+    pub clock_skew: Duration,
 }
 
 impl FoundLog {

@@ -305,6 +305,9 @@ pub trait RestoreHandler: Guarded {
 
     /// The restores in the newest cluster map, the oldest first.
     fn restores(&self, by: AsMonitor) -> BoxFuture<'_, Result<Vec<RestoreView>, Failure>>;
+
+    /// A restore to a time is exact within this bound.
+    fn exact_within(&self) -> Duration;
 }
 
 /// Serves DynamoDB clients. These calls check no rights, so the front end must filter what it tells of them.

@@ -31,7 +31,7 @@ impl Recorder {
         if self.known.insert(key_hash(key, sort)) {
             records.push((None, encode_record(&of_image(&change.old))));
         }
-        records.push((Some(change.wall), encode_record(&of_image(&change.new))));
+        records.push((Some(change.date.wall()), encode_record(&of_image(&change.new))));
         records
     }
 }

@@ -4,6 +4,7 @@
 //! stamp. So a restore has each transaction completely or not at all.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use super::catalog::Selection;
 use super::chain::{Chain, Checked};
@@ -12,8 +13,9 @@ use super::last_events::{KeyHash, LastEvents, key_hash};
 use super::observer::Observer;
 use super::segment::Event;
 use super::store::Store;
-use crate::history::dating::Dating;
-use crate::types::limits::{CLOCK_SKEW_MAX, CLOCK_STEP_MIN};
+use crate::history::dating::{ClockFacts, Dating};
+use crate::history::placing::Placing;
+use crate::types::limits::CLOCK_SKEW_MAX;
 use crate::types::time::{WallMs, millis};
 use crate::version::codec::decode_record;
 use crate::version::hlc::Stamp;
@@ -47,31 +49,48 @@ impl Cut {
         let Some(ended) = exact.iter().map(|(_, _, ended)| *ended).max() else { return Ok(BTreeMap::new()) };
         let all_steps = exact.iter().map(|(_, changes, _)| &changes.clock_steps[..]);
         let steps = all_steps.max_by_key(|steps| steps.last().map(|step| step.stamp)).unwrap_or_default();
-        let mut dating = Dating::new(at, steps, CLOCK_STEP_MIN);
+        let mut doubts = Vec::new();
+        let mut skew = Duration::ZERO;
         let mut least = Stamp::default();
+        let mut window = WallMs(0)..=ended;
         let mut cuts = BTreeMap::new();
         for (saved, changes, _) in exact {
             let chain = Chain::list(store, &changes.chain).await?;
             let files = chain.check(&changes.tip, saved.settings.conflicts, observer).await?;
+            doubts.extend_from_slice(&changes.doubts);
+            skew = skew.max(changes.clock_skew());
             least = least.max(changes.after.stamp);
-            let see = |event: &Event<'_>| {
-                if let Some(changed_at) = event.changed_at {
-                    dating.see(changed_at, stamp_of(event));
-                }
-            };
-            chain.visit(files.iter().map(|file| file.name), see).await?;
+            window = changes.after.ms.max(*window.start())..=changes.until.ms.min(*window.end());
             cuts.insert(saved.name.clone(), Cut { chain, files, stamp: changes.until.stamp });
         }
         // The end of a backup is dated by the clock of the command.
-        let latest = WallMs(ended.0.saturating_add(millis(CLOCK_SKEW_MAX)));
-        let stamp = dating.cut(latest).map_err(|doubt| BackupError {
+        let now = WallMs(ended.0.saturating_add(millis(CLOCK_SKEW_MAX)));
+        let facts = ClockFacts { steps, doubts: &doubts, skew, now };
+        let mut placing = Placing::new(at, window, facts.slack_ms());
+        while let Some(time) = placing.wanted() {
+            let mut dating = Dating::new(time, facts);
+            for cut in cuts.values() {
+                cut.show_changes(&mut dating).await?;
+            }
+            placing.learn(time, dating.cut());
+        }
+        let stamp = placing.finish().map_err(|refusal| BackupError {
             kind: BackupErrorKind::NoBackup,
-            message: format!("--at: is {}, but {doubt}", at.utc()),
+            message: format!("--at: is {}, but {refusal}", at.utc()),
         })?;
         for cut in cuts.values_mut() {
             cut.stamp = cut.stamp.min(stamp.max(least));
         }
         Ok(cuts)
+    }
+
+    async fn show_changes(&self, dating: &mut Dating) -> Result<(), BackupError> {
+        let see = |event: &Event<'_>| {
+            if let Some(changed_at) = event.changed_at {
+                dating.see(changed_at, stamp_of(event));
+            }
+        };
+        self.chain.visit(self.files.iter().map(|file| file.name), see).await
     }
 
     /// Chooses the images of the keys for which `last` makes its present pass. Each of these keys has an old image, which

@@ -1,6 +1,7 @@
 //! The manifest of one backup. The names of these fields are a stored format, which `src/backup/mod.rs` describes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -8,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::names::{ChainName, ManifestName, SegmentName, check_hash, hash, label};
 use crate::dynamodb::table::Table;
 use crate::history::cut::stamp_at;
+use crate::history::eras::Doubt;
 use crate::ring::histories::ClockStep;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
-use crate::types::limits::{ACCESS_BYTES, N_MAX, NAME_BYTES};
+use crate::types::limits::{ACCESS_BYTES, CLOCK_SKEW_DEFAULT, CLOCK_SKEW_MAX, N_MAX, NAME_BYTES};
 use crate::types::policy::{Conflicts, check_long_name, check_name};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
@@ -123,6 +125,12 @@ pub struct SavedChanges {
     /// The jumps of the cluster's time. A restore needs them to compare the dates of changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clock_steps: Vec<ClockStep>,
+    /// The changes that were dated in doubt, also those in earlier backups. A doubt may last beyond the backup that has its changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub doubts: Vec<Doubt>,
+    /// The cluster's setting `clock.max_skew_ms`. Releases below level 15 don't tell it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_skew_ms: Option<u64>,
     pub chain: ChainName,
     pub tip: Tip,
 }
@@ -142,6 +150,11 @@ impl Moment {
 }
 
 impl SavedChanges {
+    /// A restore from these changes is exact within this bound.
+    pub fn clock_skew(&self) -> Duration {
+        self.max_skew_ms.map_or(CLOCK_SKEW_DEFAULT, Duration::from_millis).min(CLOCK_SKEW_MAX)
+    }
+
     /// The first and the last time that it can restore.
     pub fn range(&self) -> Option<(WallMs, WallMs)> {
         (self.after.ms < self.until.ms).then_some((self.after.ms, self.until.ms))

@@ -72,8 +72,9 @@ impl<Ends> Passes<Ends> {
     /// Takes a change that is new in this pass. Only those of the first pass raise the cut. Otherwise a node whose clock is behind
     /// would raise it again and again.
     pub fn see(&mut self, change: &Change) {
-        if self.is_first {
-            self.include(change.wall, change.new.stamp);
+        // A change whose date is in doubt may be later than the time.
+        if self.is_first && !change.date.is_in_doubt() {
+            self.include(change.date.wall(), change.new.stamp);
         }
         self.is_quiet &= change.new.stamp > self.cut;
     }

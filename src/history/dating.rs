@@ -1,186 +1,291 @@
-//! Finds the stamp that stands for a time, or says why none does.
+//! Finds the stamp that stands for a time, or says that none does.
 //!
-//! That is the greatest stamp of the changes that are dated up to the time. After clocks were ahead, stamps stay ahead, and only
-//! the dates can tell. But dates compare only within one era (`src/ring/clock_steps.rs`). So a time is placed in the last era in
-//! which the clocks have shown it.
+//! **The rule: a time is placed between the last sure date up to it and the first sure date after it, in the order of the stamps. It is
+//! refused if anything unsure lies between these two, or if they are not in that order.**
 //!
-//! A jump ahead is missing from the steps if it came with a restart of all nodes, because it then looks like time without power. So
-//! an earlier era often seems to have shown the time too. That counts only if the era has a date to prove it.
+//! Changes have dates, and so have the two sides of each step of the clocks (`eras.rs`). These things are *unsure*:
+//! 1. A change whose coordinator was in doubt about the time, and all later ones up to the next step. A node notes that step when it knows
+//!    the time again. A sure change with a greater stamp can't end the doubt, because it may come from the other side of a partition.
+//! 2. All of a wrong era.
+//! 3. A change whose date lies in the future of a later step, or of the present.
+//! 4. A jump ahead over the time, unless a sure date lies within that jump. Then only a node whose machine was paused has seen it.
+//!
+//! A time is also refused if the clocks have shown it during a fault of kind 2 or 3, because the user may have read it from them.
+//!
+//! **The bound.** Sure dates are off by half of the allowed skew at most, and the order may be broken by the other half, the *slack*. So
+//! a cut has each change that was made more than the skew before the time, and none that was made more than the skew after it.
 //!
 //! Caveats:
-//! - A jump within the tolerance is no step, and can move a restore by as much.
-//! - If no running node has seen the clocks go wrong, or become right after they were behind, a time that they have shown during the
-//!   fault may count as right. So may a time between a jump ahead and a step back of a very different size.
+//! - A time on which the clocks agree counts as right until a later step shows otherwise. So if most clocks are wrong, or the only one is,
+//!   the fault must begin and end while a node runs. Otherwise its dates may count as sure.
+//! - While stamps are ahead of the time, they keep the order of changes only among nodes that hear each other. And a transaction that is
+//!   released late then counts for the time of its release.
 
 use std::time::Duration;
 
 use super::cut::stamp_at;
+use super::eras::{Doubt, Era};
+use super::page::Page;
+use super::search::Goal;
+use crate::canary::{self, Canary};
 use crate::ring::histories::ClockStep;
-use crate::types::limits::CLOCK_STEPS_MAX;
 use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
 
-/// Why a time can't be placed. The text goes on after "but".
+/// What is known about the clocks, besides the dates of the changes.
+#[derive(Debug, Clone, Copy)]
+pub struct ClockFacts<'a> {
+    pub steps: &'a [ClockStep],
+    /// Those of all keyspaces that are restored together.
+    pub doubts: &'a [Doubt],
+    /// The setting `clock.max_skew_ms`.
+    pub skew: Duration,
+    /// All changes were made by this time.
+    pub now: WallMs,
+}
+
+impl ClockFacts<'_> {
+    pub fn slack_ms(&self) -> u64 {
+        millis(self.skew) / 2
+    }
+}
+
+/// Why a time is not sure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Doubt {
-    #[error(
-        "a clock was wrong: the cluster's time has jumped from {} to {}, and your time can't be placed. \
-         Choose a time before the fault, or after the clocks were set right",
-        .0.from.utc(), .0.to.utc()
-    )]
-    Jump(ClockStep),
-    #[error(
-        "a clock was wrong: the cluster's time was set back from {} to {}, and has shown your time twice. \
-         Choose an earlier or a later time",
-        .0.from.utc(), .0.to.utc()
-    )]
-    Twice(ClockStep),
-    #[error(
-        "a clock was wrong: a change that is dated {} may have come before your time. \
-         Choose a time before the last change with a right date, or after the clocks were set right",
-        .0.utc()
-    )]
-    Misdated(WallMs),
+pub enum Fault {
+    #[error("the cluster can't tell which changes came before that time")]
+    Unknown,
+    #[error("the cluster's time has jumped over that time")]
+    Skipped,
+    #[error("the cluster's clocks have shown that time twice")]
+    Twice,
 }
 
-/// The stamps between two steps.
+/// A time that is refused, and the next ones that are worth a try. `placing.rs` tries them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Era {
-    /// All its fields are 0 before the first step.
-    pub begin: ClockStep,
-    pub end: Option<ClockStep>,
+pub struct Unsure {
+    pub fault: Fault,
+    pub earlier: WallMs,
+    /// `None` if the fault has not ended.
+    pub later: Option<WallMs>,
 }
 
-impl Era {
-    fn has(self, stamp: Stamp) -> bool {
-        self.begin.stamp < stamp && !self.is_over_at(stamp)
-    }
-
-    pub fn is_over_at(self, stamp: Stamp) -> bool {
-        self.end.is_some_and(|end| end.stamp < stamp)
-    }
-
-    /// The oldest first.
-    fn all(steps: &[ClockStep]) -> impl Iterator<Item = Era> {
-        let begins = [ClockStep::default()].into_iter().chain(steps.iter().copied());
-        let ends = steps.iter().copied().map(Some).chain([None]);
-        begins.zip(ends).map(|(begin, end)| Era { begin, end })
-    }
-
-    fn may_have_shown(self, at: WallMs) -> bool {
-        self.begin.to <= at && self.end.is_none_or(|end| at <= end.from)
-    }
-
-    /// Whether the time is in this era, or in a jump ahead that ends it.
-    fn reaches(self, at: WallMs) -> bool {
-        self.may_have_shown(at) || (self.begin.to <= at && self.end.is_some_and(|end| at < end.to))
-    }
-
-    /// Where a reader looks for a time. If the clocks have skipped it, the reader begins at that jump.
-    pub fn for_reader(steps: &[ClockStep], at: WallMs) -> Era {
-        let begun = Era::all(steps).filter(|era| era.begin.to <= at);
-        begun.max_by_key(|era| era.may_have_shown(at)).expect("the first era begins at 0")
-    }
-}
-
-/// What the changes of one era say about the time.
+/// An era, and what is unsure in it.
 #[derive(Debug, Clone)]
 struct Evidence {
     era: Era,
-    /// The greatest stamp and the latest date of the changes up to the time.
-    reached: Stamp,
-    latest: WallMs,
-    /// The first change after the time, and the first one that is later by more than the tolerance.
-    next: Option<(Stamp, WallMs)>,
-    far: Option<(Stamp, WallMs)>,
+    /// Kind 1 begins at this stamp.
+    doubted_from: Option<Stamp>,
+    /// A later date is of kind 3.
+    over_by: WallMs,
+    /// The least stamp and the earliest date among its changes of kind 2 or 3.
+    misdated_from: Option<Stamp>,
+    first_wrong_date: Option<WallMs>,
 }
 
-/// Takes changes in any order. Of each shard in each of its [`Dating::eras`], it needs the first page with a later date, and a
-/// summary of the pages before that.
+impl Evidence {
+    fn believes(&self, date: WallMs) -> bool {
+        !self.era.is_wrong && date <= self.over_by
+    }
+
+    /// From this stamp to its end, the era counts as unsure.
+    fn unsure_from(&self) -> Option<Stamp> {
+        if self.era.is_wrong {
+            return Some(self.era.begin.stamp.next());
+        }
+        self.doubted_from.into_iter().chain(self.misdated_from).min()
+    }
+}
+
+/// Judges one time. It takes changes in any order, and more than once. It needs either all of them, or the pages at its
+/// [`Dating::goals`].
 #[derive(Debug, Clone)]
 pub struct Dating {
     at: WallMs,
-    steps: Vec<ClockStep>,
-    tolerance_ms: u64,
+    slack_ms: u64,
+    /// The oldest era first.
     evidence: Vec<Evidence>,
+    /// The greatest stamp and the latest date among the sure changes up to the time.
+    reached: Stamp,
+    latest: WallMs,
+    /// The first sure change after the time.
+    next: Option<(Stamp, WallMs)>,
+    /// The cut must have this stamp, and must stay below that one. Only dates beyond the slack count for these.
+    needed: Stamp,
+    barred: Option<Stamp>,
+}
+
+fn lower<T: Ord>(least: &mut Option<T>, value: T) {
+    *least = least.take().into_iter().chain([value]).min();
+}
+
+fn plus(time: WallMs, ms: u64) -> WallMs {
+    WallMs(time.0.saturating_add(ms))
 }
 
 impl Dating {
-    /// Right clocks differ by less than `tolerance`.
-    pub fn new(at: WallMs, steps: &[ClockStep], tolerance: Duration) -> Dating {
-        let begin = |era: Era| Evidence {
-            era,
-            reached: era.begin.stamp,
-            latest: era.begin.to,
+    pub fn new(at: WallMs, facts: ClockFacts<'_>) -> Dating {
+        let slack_ms = facts.slack_ms();
+        let doubts: &[Doubt] = if canary::is_on(Canary::DoubtedDateCounts) { &[] } else { facts.doubts };
+        let mut evidence = Vec::new();
+        let mut over_by = plus(facts.now, millis(facts.skew));
+        for mut era in Era::all(facts.steps).into_iter().rev() {
+            era.is_wrong &= !canary::is_on(Canary::WrongEraCounts);
+            let doubted_from = era.doubted_from(doubts);
+            evidence.push(Evidence {
+                era,
+                doubted_from,
+                over_by,
+                misdated_from: None,
+                first_wrong_date: None,
+            });
+            if !era.is_wrong {
+                over_by = over_by.min(plus(era.begin.to, slack_ms));
+            }
+        }
+        evidence.reverse();
+        let none = Stamp::default();
+        let mut dating = Dating {
+            at,
+            slack_ms,
+            evidence,
+            reached: none,
+            latest: WallMs(0),
             next: None,
-            far: None,
+            needed: none,
+            barred: None,
         };
-        // A full list may have lost its oldest steps, so the era before its first step can't be trusted.
-        let known = Era::all(steps).skip(usize::from(steps.len() >= CLOCK_STEPS_MAX));
-        let evidence = known.filter(|era| era.reaches(at)).map(begin).collect();
-        Dating { at, steps: steps.to_vec(), tolerance_ms: millis(tolerance), evidence }
+        dating.see_steps();
+        dating
     }
 
-    pub fn eras(&self) -> Vec<Era> {
-        self.evidence.iter().map(|evidence| evidence.era).collect()
-    }
-
-    /// Takes one change.
-    pub fn see(&mut self, date: WallMs, stamp: Stamp) {
-        let is_far = self.is_well_after(date, self.at);
-        let Some(evidence) = self.evidence.iter_mut().find(|evidence| evidence.era.has(stamp)) else {
-            return;
-        };
-        let first = |known: Option<(Stamp, WallMs)>| known.into_iter().chain([(stamp, date)]).min();
-        if date <= self.at {
-            evidence.reached = evidence.reached.max(stamp);
-            evidence.latest = evidence.latest.max(date);
-        } else if stamp > stamp_at(self.at, Stamp::default()) {
-            evidence.next = first(evidence.next);
-            if is_far {
-                evidence.far = first(evidence.far);
+    /// The stamps above a step come after both its dates. Those up to it come before the date at which it was noted.
+    fn see_steps(&mut self) {
+        for pair in self.evidence.windows(2) {
+            let (before, after) = (&pair[0], &pair[1]);
+            let ClockStep { stamp, from, to } = after.era.begin;
+            if after.believes(to) && to <= self.at {
+                self.reached = stamp;
+                self.needed = stamp;
+                self.latest = self.latest.max(to);
+            } else if after.believes(to) || (before.believes(from) && self.at <= from) {
+                // Only the date of a change can show that the clocks have not skipped a time.
+                lower(&mut self.next, (stamp.next(), WallMs(u64::MAX)));
+                lower(&mut self.barred, stamp.next());
             }
         }
     }
 
-    fn is_well_after(&self, date: WallMs, other: WallMs) -> bool {
-        date.0.saturating_sub(other.0) > self.tolerance_ms
+    /// Takes one change.
+    pub fn see(&mut self, date: WallMs, stamp: Stamp) {
+        // A stamp is never behind the clock that it was drawn from. So this changes only the date of a transaction that was released late.
+        let date = date.min(stamp.wall());
+        let index = self.evidence.partition_point(|evidence| evidence.era.is_over_at(stamp));
+        let evidence = &mut self.evidence[index];
+        if evidence.doubted_from.is_some_and(|first| first <= stamp) {
+            return;
+        }
+        if !evidence.believes(date) {
+            lower(&mut evidence.misdated_from, stamp);
+            lower(&mut evidence.first_wrong_date, date);
+        } else if date <= self.at {
+            self.reached = self.reached.max(stamp);
+            self.latest = self.latest.max(date);
+            if plus(date, self.slack_ms) <= self.at {
+                self.needed = self.needed.max(stamp);
+            }
+        } else {
+            lower(&mut self.next, (stamp, date));
+            if date > plus(self.at, self.slack_ms) {
+                lower(&mut self.barred, stamp);
+            }
+        }
     }
 
-    /// A node whose machine was paused notes a jump that the others have not made. Their dates within it show that.
-    fn has_shown(&self, Evidence { era, latest, next, .. }: &Evidence) -> bool {
-        let margin_ms = self.tolerance_ms / 4;
-        let is_skipped = |date: WallMs| {
-            era.end.is_some_and(|end| {
-                date.0.saturating_sub(end.from.0).min(end.to.0.saturating_sub(date.0)) > margin_ms
-            })
-        };
-        era.may_have_shown(self.at) || is_skipped(*latest) || next.is_some_and(|(_, date)| is_skipped(date))
+    /// Takes the changes of a page. A page that comes before a goal also stands for all earlier ones.
+    pub fn see_page(&mut self, page: &Page, is_before: Option<Goal>) {
+        for (_, change) in &page.changes {
+            self.see(change.date.wall(), change.new.stamp);
+        }
+        // The greatest date of a page says nothing about the changes of other eras.
+        if matches!(is_before, Some(Goal::Beyond { era, .. }) if era == page.era && era < page.greatest_stamp)
+        {
+            self.see(page.greatest_wall, page.greatest_stamp);
+        }
     }
 
-    /// The cut. No change that was seen has a right date after `now`.
-    pub fn cut(&self, now: WallMs) -> Result<Stamp, Doubt> {
-        let mut earlier = Vec::from_iter(self.evidence.iter().filter(|evidence| self.has_shown(evidence)));
-        let Some(Evidence { era, reached, next, far, .. }) = earlier.pop() else {
-            let passes = |step: &&ClockStep| step.from < self.at && self.at < step.to;
-            let step = self.steps.iter().rfind(passes).or(self.steps.last());
-            return Err(Doubt::Jump(step.copied().unwrap_or_default()));
+    /// The places in each shard at which the dates pass `time`, or stop to be sure. The pages on both sides of each are needed.
+    pub fn goals(&self, time: WallMs) -> Vec<Goal> {
+        let goal = |Evidence { era, doubted_from, .. }: &Evidence| {
+            let first_beyond = doubted_from.or(era.end.map(|end| end.stamp.next()));
+            Goal::Beyond { era: era.begin.stamp, wall: time, stamp: first_beyond.unwrap_or(Stamp(u64::MAX)) }
         };
-        if earlier.iter().any(|other| self.is_well_after(other.latest, era.begin.to)) {
-            return Err(Doubt::Twice(era.begin));
+        self.evidence.iter().filter(|evidence| evidence.era.reaches(self.at)).map(goal).collect()
+    }
+
+    /// The further times whose goals are needed, once those of the time itself were seen. There are none unless stamps were ahead of the
+    /// time, because the cut then has no change with a date beyond the slack.
+    pub fn further_times(&self) -> Vec<WallMs> {
+        let last = plus(self.at, self.slack_ms);
+        if self.reached.wall() <= last {
+            return Vec::new();
         }
-        // The clocks were ahead during this whole era, so they showed the wanted time too early.
-        if era.end.is_some_and(|end| end.undoes(era.begin) && self.at < end.to) {
-            return Err(Doubt::Jump(era.begin));
+        vec![WallMs(self.at.0.saturating_sub(self.slack_ms)), last]
+    }
+
+    /// The greatest stamp that a restore to the time has.
+    pub fn cut(&self) -> Result<Stamp, Unsure> {
+        let mut barred = self.barred;
+        for evidence in &self.evidence {
+            self.check_shown_once(evidence)?;
+            if evidence.era.end.is_some_and(|end| end.stamp <= self.needed) {
+                continue;
+            }
+            if self.is_skipped(evidence.era) {
+                return Err(self.between_sure_dates(Fault::Skipped));
+            }
+            let Some(first) = evidence.unsure_from() else { continue };
+            let follows_next = self.next.is_some_and(|(next, _)| next <= first);
+            let follows_latest = self.reached < first && self.at <= plus(self.latest, self.slack_ms);
+            if !follows_next && !follows_latest {
+                return Err(self.between_sure_dates(Fault::Unknown));
+            }
+            lower(&mut barred, first);
         }
-        let later_steps = self.steps.iter().filter(|step| step.stamp > era.begin.stamp);
-        let over_by = later_steps.map(|step| step.to).filter(|to| *to > self.at).fold(now, WallMs::min);
-        let is_ahead = |(_, date): &(Stamp, WallMs)| self.is_well_after(*date, over_by);
-        let is_overtaken = |(stamp, _): &(Stamp, WallMs)| stamp < reached;
-        if let Some((_, date)) = next.filter(is_ahead).or(far.filter(is_overtaken)) {
-            return Err(Doubt::Misdated(date));
+        let most = barred.map_or(Stamp(u64::MAX), |barred| Stamp(barred.0.saturating_sub(1)));
+        if most < self.needed {
+            return Err(Unsure { fault: Fault::Unknown, earlier: self.at, later: Some(self.at) });
         }
-        let cut = stamp_at(self.at, *reached);
-        Ok(era.end.map_or(cut, |end| cut.min(end.stamp)))
+        Ok(stamp_at(self.at, self.reached).min(most))
+    }
+
+    fn check_shown_once(&self, evidence: &Evidence) -> Result<(), Unsure> {
+        match (evidence.first_wrong_date, evidence.era.end) {
+            (Some(first), Some(end)) if (first..=end.from).contains(&self.at) => Err(Unsure {
+                fault: Fault::Twice,
+                earlier: WallMs(first.0.saturating_sub(1)),
+                later: Some(plus(end.from, 1)),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Kind 4, for the step that ends this era.
+    fn is_skipped(&self, era: Era) -> bool {
+        let Some(ClockStep { from, to, .. }) = era.end else { return false };
+        let is_within = |date: WallMs| plus(from, self.slack_ms) < date && plus(date, self.slack_ms) < to;
+        let was_shown = is_within(self.latest) || self.next.is_some_and(|(_, date)| is_within(date));
+        !era.is_wrong && from < self.at && self.at < to && !was_shown
+    }
+
+    /// Refuses the time, and suggests the sure dates on both sides of it.
+    fn between_sure_dates(&self, fault: Fault) -> Unsure {
+        let sure_end =
+            |evidence: &Evidence| Some(evidence.era.end?.from).filter(|from| evidence.believes(*from));
+        let sure_begin =
+            |evidence: &Evidence| Some(evidence.era.begin.to).filter(|to| evidence.believes(*to));
+        let earlier = self.evidence.iter().filter_map(sure_end).filter(|from| *from < self.at);
+        let later = self.evidence.iter().filter_map(sure_begin).filter(|to| *to > self.at);
+        Unsure { fault, earlier: earlier.fold(self.latest, WallMs::max), later: later.min() }
     }
 }

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use super::eras::{Doubt, add_doubt};
 use super::lanes::{Lanes, Room};
 use super::page::Page;
 use super::search::Place;
@@ -123,7 +124,9 @@ pub struct Filer {
     /// The last page that is known to be written.
     known: Option<PageId>,
     newest_volume: VolumeNumber,
-    clock_step: ClockStep,
+    clock_steps: Vec<ClockStep>,
+    /// Those of the last page.
+    doubts: Vec<Doubt>,
     lanes: Lanes,
     /// The keys that are filed up to a stamp, and are not known to be trimmed.
     untrimmed: BTreeMap<Key, Stamp>,
@@ -158,7 +161,8 @@ impl Filer {
             phase: Phase::Paused(Mono(0)),
             known: None,
             newest_volume: VolumeNumber::default(),
-            clock_step: ClockStep::default(),
+            clock_steps: Vec::new(),
+            doubts: Vec::new(),
             lanes: Lanes::new(keyspace, partitions, limits.room),
             untrimmed: BTreeMap::new(),
             gathered: VecDeque::new(),
@@ -194,9 +198,9 @@ impl Filer {
         self.record_bytes.get(key).copied()
     }
 
-    /// Takes the last step of the clocks. The next page begins that era.
-    pub fn set_clock_step(&mut self, step: ClockStep) {
-        self.clock_step = step;
+    /// Takes the steps of the clocks. The next page begins the era of the last one.
+    pub fn set_clock_steps(&mut self, steps: &[ClockStep]) {
+        steps.clone_into(&mut self.clock_steps);
     }
 
     pub fn alarm(&self) -> Option<Mono> {
@@ -240,6 +244,7 @@ impl Filer {
         self.lanes.adopt(&owed);
         self.untrimmed.append(&mut owed);
         self.reach(End::after(id, &last));
+        self.doubts = last.doubts;
     }
 
     fn reach(&mut self, end: End) {
@@ -297,14 +302,15 @@ impl Filer {
     }
 
     fn append(&mut self, now: Mono, end: End, effects: &mut Vec<Effect>) {
-        let (era, greatest_wall) =
-            (end.era, end.greatest_wall).max((self.clock_step.stamp, self.clock_step.to));
+        let step = self.clock_steps.last().copied().unwrap_or_default();
+        let (era, greatest_wall) = (end.era, end.greatest_wall).max((step.stamp, step.to));
         let mut page = Page {
             changes: Vec::new(),
             untrimmed: self.untrimmed.iter().map(|(key, stamp)| (key.clone(), *stamp)).collect(),
             greatest_stamp: end.greatest_stamp,
             era,
             greatest_wall,
+            doubts: Vec::new(),
             is_seal: end.next.volume < self.newest_volume,
         };
         let mut filed = Vec::new();
@@ -320,11 +326,15 @@ impl Filer {
             for change in changes {
                 page.greatest_stamp = page.greatest_stamp.max(change.new.stamp);
                 if change.new.stamp > era {
-                    page.greatest_wall = page.greatest_wall.max(change.wall);
+                    page.greatest_wall = page.greatest_wall.max(change.date.wall());
+                }
+                if change.date.is_in_doubt() {
+                    add_doubt(&mut self.doubts, change.new.stamp, &self.clock_steps);
                 }
                 page.changes.push((key.clone(), change));
             }
         }
+        page.doubts.clone_from(&self.doubts);
         self.gathered_bytes -= bytes;
         self.page_bytes = bytes;
         self.gather_until = now + self.limits.gather;

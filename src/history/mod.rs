@@ -29,7 +29,7 @@
 //! 9. **A restore to the stamp T** notes the ends of the shards, and scans the keyspace. It reads from those ends, or from the first
 //!    change above T if that is earlier. It drains and reads all shards until a whole pass brings nothing up to T. A key gets the
 //!    image with the greatest stamp up to T, among its scanned value and all old and new images that were read. [`dating`] finds
-//!    the T for a time, also after the clocks have jumped.
+//!    the T for a time, or refuses it if a wrong clock has left that open.
 //! 10. **Pages live in *volumes***: internal keyspaces, four for each window, which all logs share. A shard's last page in a volume is
 //!     a *seal*. A volume is dropped whole, without tombstones, but only when each open shard has a page in a later one. Otherwise
 //!     the list of rule 5 would be lost.
@@ -53,15 +53,19 @@
 //!   outbox is full. Only seals may use the reserve of a full disk, so that volumes can still be dropped.
 //! - The budget counts what a node reads and files itself. As a replica it answers other nodes as it does for any get or write, and
 //!   the answer to a client belongs to its request. While large changes use the budget up, the small ones of other logs wait too.
+//! - While stamps are ahead of the time, a restore finds its T in the pages near that time. It may miss the last change before the time, if
+//!   that was filed many pages too late.
 //! - `lww` and `siblings` keyspaces have no decided order, and so no history.
 
 pub mod cut;
 pub mod dating;
+pub mod eras;
 pub mod filer;
 pub mod lanes;
 pub mod look_back;
 pub mod lookout;
 pub mod page;
+pub mod placing;
 pub mod ranges;
 pub mod rotation;
 pub mod search;

@@ -5,6 +5,7 @@
 //! 1. The changes of a key are in the order of their stamps.
 //! 2. The greatest stamp covers all earlier pages of the shard too, and the greatest wall time those of the same era. So the stamp
 //!    never falls, nor does the pair of era and time, and a search can bisect.
+//! 3. The doubts cover all earlier pages too. So the last page tells of each change that was dated in doubt, however late it was filed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,17 +13,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::eras::Doubt;
 use crate::types::ids::LogId;
 use crate::types::key::Key;
 use crate::types::log_position::{PageId, Shard};
 use crate::types::time::WallMs;
-use crate::version::cas::outbox::{Change, Image, Origin};
+use crate::version::cas::outbox::{Change, Date, Image, Origin};
 use crate::version::hlc::Stamp;
 use crate::version::large;
 use crate::version::payload::Payload;
 
 /// The first byte of an encoded page.
 const FORMAT: u8 = 1;
+/// That of a page with doubts, which follow its other fields. Only a cluster of level 15 or more has any.
+const DOUBTS_FORMAT: u8 = 2;
 /// So many pages share a partition key. Their filer talks to the same replicas for a while, and still all nodes get their share.
 const PAGES_TOGETHER: u32 = 1_024;
 
@@ -36,6 +40,7 @@ pub struct Page {
     pub era: Stamp,
     /// Of the changes above that stamp, and of the step itself.
     pub greatest_wall: WallMs,
+    pub doubts: Vec<Doubt>,
     /// Whether the next page is the first of the next volume.
     pub is_seal: bool,
 }
@@ -53,7 +58,7 @@ pub enum BadPage {
 #[derive(Serialize, Deserialize)]
 struct StoredChange<'a> {
     key: Option<Cow<'a, Key>>,
-    wall: WallMs,
+    date: Date,
     origin: Origin,
     /// `None` stands for the new image of the change before.
     old: Option<Cow<'a, Image>>,
@@ -88,8 +93,7 @@ impl Page {
 
     /// Whether these bytes are a page without changes. Such a page may use the reserve of a full disk.
     pub fn is_bare(bytes: &[u8]) -> bool {
-        // The number of the changes comes last, so most other pages need not be decoded.
-        bytes.last() == Some(&0) && Page::decode(bytes).is_ok_and(|page| page.changes.is_empty())
+        Page::decode(bytes).is_ok_and(|page| page.changes.is_empty())
     }
 
     /// The trims that the writer of the next page owes (rule 5): those of earlier pages, and those of this one.
@@ -114,12 +118,12 @@ impl Page {
     pub fn encode(&self) -> Bytes {
         let mut changes = Vec::with_capacity(self.changes.len());
         let mut before: Option<(&Key, &Image)> = None;
-        for (key, Change { wall, origin, old, new }) in &self.changes {
+        for (key, Change { date, origin, old, new }) in &self.changes {
             let continues_run = before.is_some_and(|(last_key, _)| last_key == key);
             let shares_image = before.is_some_and(|(_, last_image)| last_image == old);
             changes.push(StoredChange {
                 key: (!continues_run).then_some(Cow::Borrowed(key)),
-                wall: *wall,
+                date: *date,
                 origin: *origin,
                 old: (!shares_image).then_some(Cow::Borrowed(old)),
                 new: Cow::Borrowed(new),
@@ -131,26 +135,33 @@ impl Page {
         let stored = StoredPage { is_seal, greatest_stamp, era, greatest_wall, untrimmed, changes };
         let values = self.changes.iter().map(|(_, change)| change.old.bytes() + change.new.bytes()).sum();
         let mut bytes = Vec::with_capacity(1 + large::room_for(&stored, values, values));
-        bytes.push(FORMAT);
-        postcard::to_io(&stored, bytes).expect("a vector takes any bytes").into()
+        bytes.push(if self.doubts.is_empty() { FORMAT } else { DOUBTS_FORMAT });
+        postcard::to_io(&stored, &mut bytes).expect("a vector takes any bytes");
+        if !self.doubts.is_empty() {
+            postcard::to_io(&self.doubts, &mut bytes).expect("a vector takes any bytes");
+        }
+        bytes.into()
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Page, BadPage> {
-        let body = match bytes.split_first() {
-            Some((&FORMAT, body)) => body,
+        let decoded = match bytes.split_first() {
+            Some((&FORMAT, body)) => {
+                postcard::take_from_bytes(body).map(|(stored, rest)| ((stored, Vec::new()), rest))
+            }
+            Some((&DOUBTS_FORMAT, body)) => postcard::take_from_bytes::<(StoredPage<'_>, Vec<Doubt>)>(body),
             Some((&format, _)) => return Err(BadPage::Format(format)),
             None => return Err(BadPage::Damaged),
         };
-        let Ok((stored, [])) = postcard::take_from_bytes::<StoredPage<'_>>(body) else {
+        let Ok(((stored, doubts), [])) = decoded else {
             return Err(BadPage::Damaged);
         };
         let mut changes: Vec<(Key, Change)> = Vec::with_capacity(stored.changes.len());
-        for StoredChange { key, wall, origin, old, new } in stored.changes {
+        for StoredChange { key, date, origin, old, new } in stored.changes {
             let before = changes.last();
             let key = key.map(Cow::into_owned).or_else(|| before.map(|(key, _)| key.clone()));
             let old = old.map(Cow::into_owned).or_else(|| before.map(|(_, change)| change.new.clone()));
             let (key, old) = key.zip(old).ok_or(BadPage::Damaged)?;
-            changes.push((key, Change { wall, origin, old, new: new.into_owned() }));
+            changes.push((key, Change { date, origin, old, new: new.into_owned() }));
         }
         let StoredPage { is_seal, greatest_stamp, era, greatest_wall, .. } = stored;
         Ok(Page {
@@ -159,6 +170,7 @@ impl Page {
             greatest_stamp,
             era,
             greatest_wall,
+            doubts,
             is_seal,
         })
     }

@@ -24,6 +24,12 @@ pub enum Goal {
         era: Stamp,
         wall: WallMs,
     },
+    /// The first page of this era with a later wall time, or of a later era, or with this stamp or a greater one.
+    Beyond {
+        era: Stamp,
+        wall: WallMs,
+        stamp: Stamp,
+    },
 }
 
 impl Goal {
@@ -33,6 +39,9 @@ impl Goal {
             Goal::Seal => page.is_seal,
             Goal::StampAbove(stamp) => page.greatest_stamp > stamp,
             Goal::WallFrom { era, wall } => (page.era, page.greatest_wall) >= (era, wall),
+            Goal::Beyond { era, wall, stamp } => {
+                (page.era, page.greatest_wall) > (era, wall) || page.greatest_stamp >= stamp
+            }
         }
     }
 }

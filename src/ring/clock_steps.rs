@@ -1,6 +1,7 @@
 //! The jumps of the cluster's time, which the map keeps for the histories. `src/history/dating.rs` says how they are used.
 //!
 //! They divide the stamps into *eras*. Within an era, the dates of changes grow with their stamps, apart from the skew of the clocks.
+//! A step whose two times are equal is no jump. It says that the time is known again after a doubt.
 //!
 //! Invariants:
 //! 1. The stamps of the steps grow, so each names the era that it begins. The era before the first step has the stamp 0.
@@ -19,7 +20,7 @@ impl ClockStep {
 
     /// Whether it sets the clocks back by about as much as `earlier` has set them ahead. The sizes are rough, because a step back
     /// that comes with a restart seems shorter by the time without power.
-    pub fn undoes(self, earlier: ClockStep) -> bool {
+    fn undoes(self, earlier: ClockStep) -> bool {
         let ahead_ms = earlier.to.0.saturating_sub(earlier.from.0);
         let back_ms = self.from.0.saturating_sub(self.to.0);
         ahead_ms / 2 < back_ms && back_ms / 2 < ahead_ms
@@ -30,6 +31,11 @@ impl Histories {
     /// The step that has begun the present era. Without any, all its fields are 0.
     pub fn last_clock_step(&self) -> ClockStep {
         self.clock_steps.last().copied().unwrap_or_default()
+    }
+
+    /// The last step that has changed the time. Without any, all its fields are 0.
+    pub fn last_clock_jump(&self) -> ClockStep {
+        self.clock_steps.iter().copied().rfind(|step| step.from != step.to).unwrap_or_default()
     }
 
     /// Invariants 1 and 2.
@@ -46,7 +52,7 @@ impl ClusterMap {
         let beginnings = known.logs.values().filter_map(|log| known.earliest(log));
         let stamp = beginnings.fold(step.stamp.max(known.last_clock_step().stamp.next()), Stamp::max);
         // If this step ends a time in which the clocks were behind, the windows that were moved back to it must return.
-        let behind = Some(known.last_clock_step()).filter(|last| last.undoes(step));
+        let behind = Some(known.last_clock_jump()).filter(|last| last.undoes(step));
         let mut next = self.next_for_upkeep()?;
         let Histories { clock_steps, logs, .. } = next.histories_mut();
         if clock_steps.len() == CLOCK_STEPS_MAX {

@@ -114,6 +114,8 @@ pub struct Brings {
     pub distinct_first_attempts: bool,
     /// Whether dropped keyspaces are kept for restores, a restore keeps its log open, and logs can be discarded (`src/ring/kept.rs`).
     pub kept_drops: bool,
+    /// Whether a change in a history says that its date is in doubt (`src/history/dating.rs`).
+    pub doubted_dates: bool,
 }
 
 impl ReleaseLevel {
@@ -178,6 +180,7 @@ impl ReleaseLevel {
             reading_deletes: level >= 15,
             distinct_first_attempts: level >= 15,
             kept_drops: level >= 15,
+            doubted_dates: level >= 15,
         }
     }
 }

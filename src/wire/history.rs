@@ -12,7 +12,7 @@ use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use crate::types::policy::Keyspace;
 use crate::types::time::{WallMs, millis};
 use crate::types::value_kind::ValueKind;
-use crate::version::cas::outbox::{Change, Image, Origin};
+use crate::version::cas::outbox::{Change, Date, Image, Origin};
 use crate::version::hlc::Stamp;
 use crate::version::payload::Payload;
 
@@ -82,7 +82,8 @@ pub fn change(position: proto::HistoryPosition, key: &Key, change: Change) -> pr
         position: Some(position),
         key: key.partition_key().clone(),
         sort: key.sort_key().clone(),
-        time_ms: change.wall.0,
+        time_ms: change.date.wall().0,
+        time_in_doubt: change.date.is_in_doubt(),
         origin: origin.into(),
         old: Some(image(change.old)),
         new: Some(image(change.new)),
@@ -96,7 +97,7 @@ pub fn read_change(told: proto::HistoryChange) -> Result<(Key, Change), Invalid>
         proto::HistoryOrigin::Transaction => Origin::Transaction,
     };
     let change = Change {
-        wall: WallMs(told.time_ms),
+        date: Date::new(WallMs(told.time_ms), told.time_in_doubt),
         origin,
         old: read_image(told.old.unwrap_or_default())?,
         new: read_image(told.new.unwrap_or_default())?,

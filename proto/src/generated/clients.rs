@@ -6406,8 +6406,12 @@ pub struct HistoryPositions {
     /// The oldest first. The times of changes compare only between two of them.
     #[prost(message, repeated, tag = "3")]
     pub clock_steps: ::prost::alloc::vec::Vec<ClockStep>,
+    /// The node's setting `clock.max_skew_ms`.
+    #[prost(uint64, tag = "20")]
+    pub max_skew_ms: u64,
 }
 /// A jump of the cluster's time, in milliseconds since 1970. The changes after it have greater stamps.
+/// If both times are equal, the step ends a doubt about the time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClockStep {
     #[prost(uint64, tag = "1")]
@@ -6474,6 +6478,9 @@ pub struct HistoryChange {
     pub old: ::core::option::Option<HistoryImage>,
     #[prost(message, optional, tag = "7")]
     pub new: ::core::option::Option<HistoryImage>,
+    /// Whether `time_ms` may be far off, because clocks have disagreed or had just jumped.
+    #[prost(bool, tag = "20")]
+    pub time_in_doubt: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHistoriesRequest {}
@@ -6526,6 +6533,9 @@ pub struct BeginRestoreRequest {
 pub struct BeginRestoreResponse {
     #[prost(message, optional, tag = "1")]
     pub restore: ::core::option::Option<Restore>,
+    /// Only a change that was made within this many milliseconds of `at_ms` may be on the wrong side of it.
+    #[prost(uint64, tag = "20")]
+    pub exact_within_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Restore {
@@ -7217,7 +7227,8 @@ pub mod restores_client {
             self
         }
         /// Creates keyspaces, which the nodes then fill with what others had at one time. It can be repeated while that restore runs.
-        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window.
+        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window
+        /// or a wrong clock has made it unsure.
         pub async fn begin_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::BeginRestoreRequest>,
@@ -7258,7 +7269,8 @@ pub mod restores_server {
     #[async_trait]
     pub trait Restores: std::marker::Send + std::marker::Sync + 'static {
         /// Creates keyspaces, which the nodes then fill with what others had at one time. It can be repeated while that restore runs.
-        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window.
+        /// It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window
+        /// or a wrong clock has made it unsure.
         async fn begin_restore(
             &self,
             request: tonic::Request<super::BeginRestoreRequest>,

@@ -21,6 +21,7 @@ use crate::cli::history::shards::{ShardReader, drain, seek};
 use crate::cli::output::{CliError, Exit, note};
 use crate::cli::progress::{Progress, thousands};
 use crate::history::cut::Passes;
+use crate::history::eras::add_doubt;
 use crate::proto::seek_history_request::Start;
 use crate::proto::{self, HistoryChange, HistoryPosition, KeyspaceInfo};
 use crate::types::ids::LogId;
@@ -67,7 +68,10 @@ impl<'a> ChangeSaver<'a> {
             let after = last.map(|last| last.until).unwrap_or_default();
             let clock_steps = last.map(|last| last.clock_steps.clone()).unwrap_or_default();
             let chain = saver.new_chain(&keyspace.name, ChainKind::Changes);
-            let changes = SavedChanges { log, after, until: after, clock_steps, chain, tip: Tip::default() };
+            let doubts = last.map(|last| last.doubts.clone()).unwrap_or_default();
+            let tip = Tip::default();
+            let changes =
+                SavedChanges { log, after, until: after, clock_steps, doubts, max_skew_ms: None, chain, tip };
             this.unsaved.insert(keyspace.id, changes.clone());
             let mut reader = Reader { saver, keyspace, changes, next: Vec::new() };
             match reader.seek(Start::End(true)).await {
@@ -168,6 +172,7 @@ impl Reader<'_> {
         let client = &self.saver.cluster.client;
         let answer = patiently(async || seek(client, self.shards(), Some(start)).await).await?;
         self.changes.clock_steps = answer.clock_steps.into_iter().map(read_clock_step).collect();
+        self.changes.max_skew_ms = Some(answer.max_skew_ms).filter(|ms| *ms > 0);
         let history = answer.history.unwrap_or_default();
         let (Some(ms), Some(stamp)) = (history.earliest_ms, history.earliest_stamp) else {
             return Err(CliError::error(format!("its history is {}", history.state)));
@@ -253,6 +258,9 @@ impl Reader<'_> {
                 for change in changes {
                     let (key, change) = read_change(change)?;
                     let (key, sort) = (&key.partition_key()[..], &key.sort_key()[..]);
+                    if change.date.is_in_doubt() {
+                        add_doubt(&mut self.changes.doubts, change.new.stamp, &self.changes.clock_steps);
+                    }
                     passes.see(&change);
                     for (changed_at, record) in recorder.records(key, sort, &change) {
                         writer

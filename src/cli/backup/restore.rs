@@ -484,11 +484,22 @@ impl Report {
         (!names.is_empty()).then(|| some_names(&names))
     }
 
+    /// `None` if no keyspace was restored from saved changes.
+    fn exact_within_ms(&self) -> Option<u64> {
+        let exact = self.keyspaces.iter().filter(|(to, _)| to.exact.is_some());
+        exact.filter_map(|(to, _)| Some(millis(to.saved.changes.as_ref()?.clock_skew()))).max()
+    }
+
     /// Says which keyspaces have the state of `--at` itself. A restore without any history has nothing to explain.
     fn print_moments(&self) -> Result<(), CliError> {
         let Some(at) = self.at.map(WallMs::utc) else { return Ok(()) };
         if let Some(names) = self.names(|to| to.exact.is_some()) {
             output::print_line(format!("Restored to exactly {at}, from saved changes: {names}."))?;
+        }
+        if let Some(ms) = self.exact_within_ms() {
+            output::print_line(format!(
+                "That time is exact within {ms} ms, the allowed skew of the clocks."
+            ))?;
         }
         if self.keyspaces.iter().any(|(to, _)| to.saved.changes.is_some())
             && let Some(names) = self.names(|to| to.exact.is_none())
@@ -518,6 +529,7 @@ impl Report {
                 "keyspaces": self.keyspaces.iter().map(one).collect::<Value>(),
                 "users": self.users,
                 "age_ms": age_ms,
+                "exact_within_ms": self.exact_within_ms(),
                 "took_ms": self.took_ms,
             }));
         }

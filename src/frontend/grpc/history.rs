@@ -20,7 +20,7 @@ use crate::types::ids::LogId;
 use crate::types::key::check_partition_key;
 use crate::types::log_position::{LogPosition, Shard};
 use crate::types::policy::check_long_name;
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
 use crate::wire::history::{
     change, check_origin, clock_step, histories_status, info, position, read_position, read_shard,
@@ -57,6 +57,7 @@ fn positions(found: &FoundLog, shards: Vec<Shard>, all: Vec<LogPosition>) -> pro
         history: Some(info(&found.map.modes.histories, found.id, &found.log)),
         positions: shards.into_iter().zip(all).map(|(shard, at)| position(found, shard, at)).collect(),
         clock_steps: found.map.modes.histories.clock_steps.iter().copied().map(clock_step).collect(),
+        max_skew_ms: millis(found.clock_skew),
     }
 }
 

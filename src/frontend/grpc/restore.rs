@@ -10,7 +10,7 @@ use crate::api::RestoreHandler;
 use crate::api::restore::{RestoreError, RestoreOf, RestoreRequest, RestoreView};
 use crate::proto::{self, RestoredKeyspace, restores_server::Restores};
 use crate::types::error::{Cause, Failure};
-use crate::types::time::WallMs;
+use crate::types::time::{WallMs, millis};
 
 /// The gRPC service of one node.
 pub struct RestoreService<H>(pub Arc<H>);
@@ -55,7 +55,8 @@ impl<H: RestoreHandler> Restores for RestoreService<H> {
         let keyspaces = message.keyspaces.into_iter().map(of).collect();
         let request = RestoreRequest { at: message.at_ms.map(WallMs), keyspaces };
         let view = self.0.begin_restore(by, request).await.map_err(status)?;
-        Ok(Response::new(proto::BeginRestoreResponse { restore: Some(info(view)) }))
+        let exact_within_ms = millis(self.0.exact_within());
+        Ok(Response::new(proto::BeginRestoreResponse { restore: Some(info(view)), exact_within_ms }))
     }
 
     async fn list_restores(

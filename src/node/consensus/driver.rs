@@ -284,7 +284,7 @@ impl RunningKey {
     }
 
     fn plan(&mut self) -> Plan {
-        let Consensus { me, acceptor, links, maps, .. } = &*self.consensus;
+        let Consensus { me, acceptor, links, maps, lookout, .. } = &*self.consensus;
         // The number is taken before the map is read. So a fence that follows a new map also ends each round under an older one.
         let number = acceptor.voter.promises.lock().issue();
         let map = maps.current();
@@ -326,6 +326,9 @@ impl RunningKey {
         let is_usual_coordinator = quick.is_some() && self.route.homes.first() == Some(me);
         let ballot = CasBallot { epoch: self.route.owners().epoch, number, process, sequel: 0 };
         let open_log = self.route.map.modes.histories.open_log(self.route.keyspace.id);
+        let is_in_doubt = open_log.is_some()
+            && self.route.map.level.brings().doubted_dates
+            && !lookout.lock().vouches_for(wall, moment.mono.at, stamp);
         let low_water = acceptor.voter.promises.lock().low_water();
         Plan {
             ballot,
@@ -335,7 +338,7 @@ impl RunningKey {
             quick,
             is_usual_coordinator,
             moment,
-            logging: Logging { as_of: self.route.map.version, open: open_log.map(|(id, _)| id) },
+            logging: Logging { as_of: self.route.map.version, open: open_log.map(|(id, _)| id), is_in_doubt },
             random,
         }
     }

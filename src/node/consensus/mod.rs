@@ -44,6 +44,7 @@ use self::acceptor::Acceptor;
 use self::backups::RunningBackups;
 use self::queues::{KeyOrder, Queues};
 use self::unfiled::Unfiled;
+use crate::history::lookout::Lookout;
 use crate::node::cluster::maps::Maps;
 use crate::node::hinted::Hints;
 use crate::node::host::env::Clock;
@@ -79,6 +80,8 @@ pub struct Consensus {
     /// The loops that drive the keys.
     pub keys: Loops<KeyOrder>,
     pub unfiled: Unfiled,
+    /// It says whether the date of a change is sure. `src/node/history/clock_steps.rs` feeds it.
+    pub lookout: Mutex<Lookout>,
 }
 
 impl Consensus {
@@ -93,6 +96,7 @@ impl Consensus {
         let committer = maps.committer.clone();
         let bound = BallotNumber(stored_number(committer.storage(), schema::META_BALLOT_BOUND)?);
         let promises = Arc::new(Mutex::new(Promises::new(bound)));
+        let skew = Duration::from_millis(committer.with_minter(|minter| minter.clock().max_skew_ms()));
         let acceptor = Arc::new(Acceptor {
             voter: Arc::new(Voter { promises, held: Mutex::default(), has_holds: Default::default() }),
             process: links.process(),
@@ -115,6 +119,7 @@ impl Consensus {
             attempts: Mutex::new(OwnAttempts::new(links.process())),
             keys: Loops::default(),
             unfiled: Unfiled::default(),
+            lookout: Mutex::new(Lookout::new(skew)),
         }))
     }
 

@@ -145,8 +145,9 @@ impl History {
         let deadline = clock.mono() + TIMEOUT_DEFAULT;
         if progress.partition == map.partitions.count() {
             self.check_drainable(map, id, log, deadline).await?;
-            let now = clock.wall();
-            let since = progress.greatest_stamp.max(Stamp::at(now));
+            // If the time is in doubt, the window must not begin before the history did.
+            let now = clock.wall_range().latest;
+            let since = progress.greatest_stamp.max(Stamp::at(clock.wall()));
             return maps
                 .change(links, |map, _| map.with_open_log(id, since, now).map_err(Failure::from))
                 .await;

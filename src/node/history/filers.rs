@@ -160,7 +160,7 @@ impl History {
                     if is_idle && inbox.is_empty() && !self.is_usual_filer(&map, log, shard) {
                         return;
                     }
-                    machine.set_clock_step(map.modes.histories.last_clock_step());
+                    machine.set_clock_steps(&map.modes.histories.clock_steps);
                     Event::Volume(map.modes.histories.newest_volume)
                 }
                 Some(Order { keys, waiter, .. }) = inbox.recv() => match waiter {

@@ -90,9 +90,9 @@ fn look(
         // A coordinator whose clock is ahead must not delay its changes for longer.
         if let Some(outbox) = &version.register.outbox
             && let Some(oldest) = outbox.entries.first()
-            && now.0.abs_diff(oldest.wall.0) >= millis(LINGERS_AFTER)
+            && now.0.abs_diff(oldest.date.wall().0) >= millis(LINGERS_AFTER)
         {
-            found.push(Lingering { log: outbox.log, partition, key, since: oldest.wall });
+            found.push(Lingering { log: outbox.log, partition, key, since: oldest.date.wall() });
         }
         if bytes >= LOOK_BYTES {
             return (found, Some(entry.clone()));

@@ -9,7 +9,8 @@
 //! - [`change_ends`] finds the last changes of shards, for the readers of quiet and closed ones.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
 //! - [`memory`] keeps what all of them read within one budget.
-//! - [`restore_start`] begins a restore, and [`restores`] carries it out. [`clock_steps`] notes the jumps of the time for them.
+//! - [`restore_start`] begins a restore, and [`restores`] carries it out.
+//! - [`restore_time`] finds the stamp for the time of a restore, and [`clock_steps`] notes the jumps of the time for that.
 
 pub mod change_ends;
 pub mod clock_steps;
@@ -26,6 +27,7 @@ pub mod pages;
 pub mod reading;
 pub mod reports;
 pub mod restore_start;
+pub mod restore_time;
 pub mod restores;
 pub mod volumes;
 

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use super::History;
 use super::pages::{no_longer_kept, outdated_map};
 use crate::api::history::{HistoryPage, HistoryRead, Start, change_bytes};
-use crate::history::dating::Era;
+use crate::history::eras::Era;
 use crate::history::page::Page;
 use crate::history::search::Goal;
 use crate::ring::histories::Log;
@@ -235,7 +235,8 @@ impl History {
                 let era = Era::for_reader(&map.modes.histories.clock_steps, time);
                 let goal = Goal::WallFrom { era: era.begin.stamp, wall: time };
                 let found = self.find_page(log, shard, goal, deadline).await?;
-                let is_wanted = |change: &Change| change.wall >= time || era.is_over_at(change.new.stamp);
+                let is_wanted =
+                    |change: &Change| change.date.wall() >= time || era.is_over_at(change.new.stamp);
                 self.first_in(log, shard, found.page, is_wanted, deadline).await
             }
             Start::Above(stamp) => {

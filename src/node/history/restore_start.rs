@@ -11,16 +11,13 @@ use super::History;
 use crate::api::history::Start;
 use crate::api::restore::{RestoreError, RestoreRequest, RestoreView};
 use crate::history::cut::stamp_at;
-use crate::history::dating::{Dating, Era};
-use crate::history::search::Goal;
 use crate::node::consensus::Consensus;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::ring::new_restore::Outset;
-use crate::types::error::{Failure, Invalid};
+use crate::types::error::Failure;
 use crate::types::ids::LogId;
-use crate::types::log_position::Shard;
-use crate::types::time::{Mono, WallMs};
+use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 
 /// The time for the drains and searches before a restore begins.
@@ -65,7 +62,8 @@ impl History {
         }
         let cut = match request.at {
             Some(at) => self.cut_at(map, &logs, at, deadline).await?,
-            None => stamp_at(now, self.filed_by_now(&logs, deadline).await?),
+            // The latest time of a doubt may be hours ahead, and the restore would wait for it.
+            None => stamp_at(clock.wall(), self.filed_by_now(&logs, deadline).await?),
         };
         let cut = logs.iter().filter_map(|(_, log)| map.modes.histories.earliest(log)).fold(cut, Stamp::max);
         let mut starts = BTreeMap::new();
@@ -87,48 +85,5 @@ impl History {
             }
         }
         Ok(filed)
-    }
-
-    async fn cut_at(
-        &self,
-        map: &ClusterMap,
-        logs: &[(LogId, &Log)],
-        at: WallMs,
-        deadline: Mono,
-    ) -> Result<Stamp, RestoreError> {
-        let mut dating = Dating::new(at, &map.modes.histories.clock_steps, self.clock_tolerance());
-        for era in dating.eras() {
-            for (id, log) in logs {
-                let searches = Vec::from_iter(
-                    log.all_shards().map(|shard| self.dates_near(*id, shard, era, at, deadline)),
-                );
-                for (date, stamp) in try_join_all(searches).await?.into_iter().flatten() {
-                    dating.see(date, stamp);
-                }
-            }
-        }
-        let cut = dating.cut(self.coordinator.clock.wall_range().latest);
-        Ok(cut.map_err(|doubt| Invalid::new("at", format!("is {}, but {doubt}", at.utc())))?)
-    }
-
-    /// The dates and stamps in the first page of an era that goes beyond `at`. One more pair stands for all pages before it.
-    async fn dates_near(
-        &self,
-        log: LogId,
-        shard: Shard,
-        era: Era,
-        at: WallMs,
-        deadline: Mono,
-    ) -> Result<Vec<(WallMs, Stamp)>, Failure> {
-        let goal = Goal::WallFrom { era: era.begin.stamp, wall: WallMs(at.0.saturating_add(1)) };
-        let place = self.find_page(log, shard, goal, deadline).await?;
-        let before = place.before.map(|(_, page)| {
-            // A filer that has not heard of a step yet puts the first changes of the new era into a page of the old one.
-            let date = if page.era == era.begin.stamp { page.greatest_wall } else { era.begin.to };
-            (date, page.greatest_stamp.min(era.end.map_or(Stamp(u64::MAX), |end| end.stamp)))
-        });
-        let page = self.read_page(log, shard, place.page, deadline).await?;
-        let changes = page.into_iter().flat_map(|page| page.changes);
-        Ok(changes.map(|(_, change)| (change.wall, change.new.stamp)).chain(before).collect())
     }
 }

@@ -20,17 +20,18 @@ impl NodeService {
     ) -> Result<FoundLog, Failure> {
         let mut map = self.maps.current();
         self.guard.login(&map, caller)?;
+        let clock_skew = self.history.clock_skew();
         if let Some(id) = id {
             let map = self.history.map_for(id).await?;
             let log = map.modes.histories.logs.get(&id).ok_or_else(no_longer_kept)?.clone();
-            return Ok(FoundLog { id, log, map });
+            return Ok(FoundLog { id, log, map, clock_skew });
         }
         // Another node may just have switched the history on.
         if meant_log(&map, keyspace).is_none_or(|(_, log)| log.has_ended()) {
             map = self.maps.newest(&self.coordinator.links).await;
         }
         if let Some((id, log)) = meant_log(&map, keyspace) {
-            return Ok(FoundLog { id, log: log.clone(), map: map.clone() });
+            return Ok(FoundLog { id, log: log.clone(), map: map.clone(), clock_skew });
         }
         self.guard.know_table(&map, caller, "history", keyspace)?;
         let refusal = Err(why_not(&map, keyspace));

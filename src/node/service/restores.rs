@@ -1,5 +1,7 @@
 //! Begins and lists the restores from histories.
 
+use std::time::Duration;
+
 use super::clients::NodeService;
 use crate::api::RestoreHandler;
 use crate::api::guard::{AsAdmin, AsMonitor};
@@ -40,5 +42,9 @@ impl RestoreHandler for NodeService {
             let map = self.maps.of_majority(&self.coordinator.links).await?;
             Ok(map.modes.restores.keys().filter_map(|id| RestoreView::of(&map, *id)).collect())
         })
+    }
+
+    fn exact_within(&self) -> Duration {
+        self.history.clock_skew()
     }
 }

@@ -14,7 +14,7 @@ pub const RESTORE_MEMORY_BYTES: usize = 48 << 20;
 pub const RESTORE_NOTES_EVERY: Duration = Duration::from_secs(5);
 /// For how long beyond the window a restore keeps the volumes that it needs. One that is stuck must not fill the disks.
 pub const RESTORE_KEEPS_VOLUMES: Duration = Duration::from_secs(24 * 3_600);
-/// A smaller jump of the cluster's time is not noted for restores. It must be well above what right clocks differ by.
+/// A stored date must be this far in the future to show that the clocks were set back. It must be well above what right clocks differ by.
 pub const CLOCK_STEP_MIN: Duration = Duration::from_secs(5);
-/// How many such jumps the cluster map keeps. The windows of all histories begin after those that it has forgotten.
+/// How many steps of the clocks the cluster map keeps. The windows of all histories begin after those that it has forgotten.
 pub const CLOCK_STEPS_MAX: usize = 32;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::annex::{Annex, Topic};
 use super::command::{Addition, CasWrite, Command, CommandResult, Mutation, number_in};
 use super::holder::{Fate, Holder, Release};
-use super::outbox::{Image, Logging, Origin};
+use super::outbox::{Date, Image, Logging, Origin};
 use super::program::{Interpreter, Program};
 use super::program_reply::ProgramReply;
 use super::receipts::{Attempt, Obstacle, Outcome, Receipts, ReplyNote, Serial};
@@ -62,6 +62,7 @@ pub struct Draft {
     has_older_releases: bool,
     /// The log that gets the changes. The outbox of `register` belongs to it.
     log: Option<LogId>,
+    date: Date,
     now: Moment,
     is_aging: bool,
     is_changed: bool,
@@ -92,6 +93,7 @@ impl Draft {
             annex: Annex::default(),
             has_older_releases: false,
             log,
+            date: Date::new(now.wall.believed, logging.is_in_doubt),
             now,
             is_aging: receipts.is_made_by(now.mono.process),
             is_changed: of_closed_log.is_some(),
@@ -455,7 +457,7 @@ impl Draft {
     }
 
     fn replace(&mut self, new: Image, origin: Origin) {
-        self.register.replace(new, self.log, self.now.wall.believed, origin);
+        self.register.replace(new, self.log, self.date, origin);
         self.decoded = Decoded::default();
         self.is_changed = true;
     }

@@ -56,13 +56,39 @@ pub enum Origin {
     Transaction,
 }
 
+/// The time of a change by the clock of its coordinator. Unlike a stamp, it can go back.
+///
+/// From level 15 on, the highest bit says that the coordinator was in doubt about the time. So the doubt is decided together with the
+/// change, and no crash can lose it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Date(u64);
+
+impl Date {
+    const IN_DOUBT: u64 = 1 << 63;
+
+    pub fn sure(wall: WallMs) -> Date {
+        Date(wall.0.min(Date::IN_DOUBT - 1))
+    }
+
+    pub fn new(wall: WallMs, is_in_doubt: bool) -> Date {
+        if is_in_doubt { Date(Date::sure(wall).0 | Date::IN_DOUBT) } else { Date::sure(wall) }
+    }
+
+    pub fn wall(self) -> WallMs {
+        WallMs(self.0 & !Date::IN_DOUBT)
+    }
+
+    pub fn is_in_doubt(self) -> bool {
+        self.0 >= Date::IN_DOUBT
+    }
+}
+
 /// One change, as an outbox stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// The stamp that the key got.
     pub stamp: Stamp,
-    /// By the clock of the coordinator. Unlike the stamp, it can go back.
-    pub wall: WallMs,
+    pub date: Date,
     pub origin: Origin,
     pub old: Image,
 }
@@ -92,7 +118,7 @@ impl Outbox {
 /// key and a purge are no changes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Change {
-    pub wall: WallMs,
+    pub date: Date,
     pub origin: Origin,
     pub old: Image,
     pub new: Image,
@@ -106,17 +132,19 @@ pub struct Trim {
     pub up_to: Stamp,
 }
 
-/// What the cluster map of a coordinator says about the history of a keyspace.
+/// What a coordinator knows about the history of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Logging {
-    /// The version of that map.
+    /// The version of its cluster map.
     pub as_of: MapVersion,
     pub open: Option<LogId>,
+    /// Whether the changes are dated in doubt (`src/history/lookout.rs`).
+    pub is_in_doubt: bool,
 }
 
 impl Logging {
     /// It begins no outbox, and goes on with any that it finds.
-    pub const UNKNOWN: Logging = Logging { as_of: MapVersion(0), open: None };
+    pub const UNKNOWN: Logging = Logging { as_of: MapVersion(0), open: None, is_in_doubt: false };
 
     /// The log that gets the next change of a key with this outbox. The coordinator's map may be older than the log of the outbox. If it
     /// took that log for a closed one, it would throw acknowledged changes away.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::holder::Holder;
-use super::outbox::{Change, Entry, Image, Origin, Outbox, Trim};
+use super::outbox::{Change, Date, Entry, Image, Origin, Outbox, Trim};
 use super::receipts::Receipts;
 use crate::types::ids::{LogId, MapVersion, Nonce};
 use crate::types::limits::CAS_QUIET;
@@ -199,7 +199,7 @@ impl Register {
         let Some(Outbox { entries, .. }) = self.outbox_of(log) else { return Vec::new() };
         let later_images = entries.iter().skip(1).map(|next| next.old.clone()).chain([Image::of(self)]);
         let change = |(entry, later): (&Entry, Image)| Change {
-            wall: entry.wall,
+            date: entry.date,
             origin: entry.origin,
             old: entry.old.clone(),
             // The stamp of a tombstone may have moved on since.
@@ -209,7 +209,7 @@ impl Register {
     }
 
     /// Gives the key a new image, and ends its hold. The change goes into the outbox of `log`, unless the key stays absent.
-    pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, wall: WallMs, origin: Origin) {
+    pub(super) fn replace(&mut self, new: Image, log: Option<LogId>, date: Date, origin: Origin) {
         let mut outbox = self.outbox.take();
         if let Some(log) = log
             && (self.value().is_some() || new.value().is_some())
@@ -218,7 +218,7 @@ impl Register {
             assert_eq!(outbox.log, log, "entries would pass into another log");
             Arc::make_mut(outbox).entries.push(Entry {
                 stamp: new.stamp,
-                wall,
+                date,
                 origin,
                 old: Image::of(self),
             });

@@ -19,11 +19,17 @@ fn moment() -> WallMs {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn clock_steps(cluster: &Cluster) -> usize {
+async fn jumps(cluster: &Cluster) -> usize {
     let shards = Some(HistoryShards { keyspace: "shop".into(), ..Default::default() });
     let mut client = HistoriesClient::new(channel(cluster.nodes[0].client));
     let found = client.seek_history(SeekHistoryRequest { shards, ..Default::default() }).await;
-    found.expect("the node runs").into_inner().clock_steps.len()
+    found
+        .expect("the node runs")
+        .into_inner()
+        .clock_steps
+        .iter()
+        .filter(|step| step.from_ms != step.to_ms)
+        .count()
 }
 
 #[test]
@@ -33,7 +39,7 @@ fn histories_and_backups_restore_the_times_around_a_clock_that_was_ahead() {
     let run = |line: &str| quoral(&cluster, 0, line);
     let jump = |days: u32, steps: usize| {
         set_clocks(&cluster, days);
-        eventually(READY_WITHIN, || (clock_steps(&cluster) >= steps).then_some(()).ok_or("no step".into()));
+        eventually(READY_WITHIN, || (jumps(&cluster) >= steps).then_some(()).ok_or("no step".into()));
     };
     let folder = cluster.dir.path().join("backups").display().to_string();
     run("keyspace create shop --conflicts cas --history");
@@ -52,7 +58,8 @@ fn histories_and_backups_restore_the_times_around_a_clock_that_was_ahead() {
         [("a", "history restore shop".to_owned()), ("b", format!("backup restore {folder}"))]
     {
         for (at, value) in [(before, "good"), (after, "misdated")] {
-            run(&format!("{command} --at {} --as {name}{value}", at.utc()));
+            let said = run(&format!("{command} --at {} --as {name}{value} --output json", at.utc()));
+            assert!(said.replace(' ', "").contains(r#""exact_within_ms":500"#), "{said}");
             assert_eq!(run(&format!("get --keyspace {name}{value} k")).trim(), value, "{command}");
         }
         let refused = format!("{command} --at {} --as {name}", during.utc());

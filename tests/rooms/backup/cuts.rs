@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use quoral::history::eras::Doubt;
+use quoral::ring::histories::ClockStep;
 use quoral::types::time::WallMs;
-use quoral::version::cas::outbox::{Change, Image, Origin};
+use quoral::version::cas::outbox::{Change, Date, Image, Origin};
 use quoral::version::codec::decode_record;
 use quoral::version::hlc::Stamp;
 use quoral::version::record::Payload;
@@ -42,7 +44,7 @@ fn run(random: &mut StdRng, ahead: u64) -> (Changes, BTreeMap<u64, State>) {
         if new.value().is_some() {
             state.insert(key, new.clone());
         }
-        changes.push((key, Change { wall: WallMs(time), origin: Origin::Client, old, new }));
+        changes.push((key, Change { date: Date::sure(WallMs(time)), origin: Origin::Client, old, new }));
         states.insert(time, state.clone());
     }
     (changes, states)
@@ -112,4 +114,28 @@ async fn each_key_with_a_change_gets_its_state_of_the_time_even_if_stamps_have_r
             }
         }
     }
+}
+
+#[test]
+fn a_doubt_that_began_in_an_earlier_backup_refuses_its_times_and_names_its_end() {
+    let _guard = crate::canaries::keep_out();
+    restore_around_a_doubt();
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn restore_around_a_doubt() {
+    let place = Place::new();
+    let mut keyspace = saved(1, "k", Some((1_000, 9_000)));
+    let changes = keyspace.changes.as_mut().expect("a history");
+    let (stamp, end) = (Stamp::at(WallMs(900)), WallMs(5_000));
+    changes.doubts.push(Doubt { first: stamp, last: stamp });
+    changes.clock_steps.push(ClockStep { stamp: Stamp::at(end), from: end, to: end });
+    let mut manifest = manifest(1, vec![keyspace]);
+    manifest.ended_ms = WallMs(9_100);
+    place.add(manifest).await;
+    let (_, selection) = place.select(None, 3_000).await.expect("a backup");
+    let cuts = async |at| Cut::all(&place.store, &selection, at, &Silent).await;
+    let refusal = cuts(WallMs(3_000)).await.err().expect("that time is not sure").message;
+    assert!(refusal.contains(&format!("The nearest sure time is {}", end.utc())), "{refusal}");
+    assert!(cuts(end).await.is_ok());
 }

@@ -58,6 +58,8 @@ fn saved(backup: u32, keyspace: &str, range: Option<(u64, u64)>) -> Saved {
             after: Moment::at(WallMs(after)),
             until: Moment::at(WallMs(until)),
             clock_steps: Vec::new(),
+            doubts: Vec::new(),
+            max_skew_ms: None,
             chain: chain(backup, keyspace, ChainKind::Changes),
             tip: Tip::default(),
         }),

@@ -18,7 +18,7 @@ use quoral::types::value_kind::ValueKind;
 use quoral::version::cas::command::{CasWrite, Command, CommandResult, Mutation, Precondition};
 use quoral::version::cas::draft::{Draft, Moment};
 use quoral::version::cas::holder::{AttemptId, Fate, Holder, Release, Token};
-use quoral::version::cas::outbox::{Change, Entry, Image, Logging, Origin, Trim};
+use quoral::version::cas::outbox::{Change, Date, Entry, Image, Logging, Origin, Trim};
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome};
 use quoral::version::cas::version::{CasVersion, Register};
@@ -31,10 +31,10 @@ use super::draft::{any_moment, any_write};
 use super::*;
 
 const LOG: LogId = LogId(5);
-const BEFORE: Logging = Logging { as_of: MapVersion(4), open: None };
-const OPEN: Logging = Logging { as_of: MapVersion(5), open: Some(LOG) };
-const CLOSED: Logging = Logging { as_of: MapVersion(6), open: None };
-const REOPENED: Logging = Logging { as_of: MapVersion(7), open: Some(LogId(7)) };
+const BEFORE: Logging = Logging { as_of: MapVersion(4), open: None, is_in_doubt: false };
+const OPEN: Logging = Logging { as_of: MapVersion(5), open: Some(LOG), is_in_doubt: false };
+const CLOSED: Logging = Logging { as_of: MapVersion(6), open: None, is_in_doubt: false };
+const REOPENED: Logging = Logging { as_of: MapVersion(7), open: Some(LogId(7)), is_in_doubt: false };
 const NOW: Moment = Moment {
     wall: WallRange::exact(WallMs(1)),
     stamp: Stamp(1),
@@ -223,7 +223,7 @@ fn an_entry_has_no_more_bytes_than_it_counts() {
     let stamp = Stamp(u64::MAX);
     let payload = Payload::Value(vec![0; 1 << 21].into());
     let old = Image { stamp, payload, kind: ValueKind::Bytes, expires_at: Some(wall) };
-    let entry = Entry { stamp, wall, origin: Origin::Transaction, old };
+    let entry = Entry { stamp, date: Date::new(wall, true), origin: Origin::Transaction, old };
     let encoded = postcard::to_extend(&entry, Vec::new()).expect("a Vec takes it");
     assert!(encoded.len() <= entry.old.bytes() + OUTBOX_ENTRY_BYTES);
 }

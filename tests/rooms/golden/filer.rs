@@ -2,18 +2,21 @@
 //!
 //! `2/5` is page 5 of volume 2, and `a:7` is the change of the key `a` with the stamp 7. Keys with the same first letter share a
 //! partition. A caller waits for 1 000 microseconds. The plan counts `page` in changes, and `waiting`, `active` and `own` in keys.
+//! `7?` is a change that is dated in doubt, and `step 8` a step of the clocks with that stamp.
 
 use bytes::Bytes;
+use quoral::history::eras::Doubt;
 use quoral::history::filer::{Effect, Event, Filer, Limits};
 use quoral::history::lanes::Room;
 use quoral::history::page::Page;
 use quoral::history::search::Place;
 use quoral::history::waiters::WaiterId;
+use quoral::ring::histories::ClockStep;
 use quoral::ring::partition::Partitions;
 use quoral::types::key::Key;
 use quoral::types::limits::{FILER_KEY_BYTES, OUTBOX_ENTRY_BYTES};
 use quoral::types::log_position::{PageId, VolumeNumber};
-use quoral::version::cas::outbox::{Change, Image, Origin};
+use quoral::version::cas::outbox::{Change, Date, Image, Origin};
 
 use super::*;
 
@@ -55,7 +58,7 @@ fn show_key(key: &Key) -> String {
 
 fn change(stamp: u64) -> Change {
     let new = Image { stamp: Stamp(stamp), ..Image::ABSENT };
-    Change { wall: WallMs(stamp), origin: Origin::Client, old: Image::ABSENT, new }
+    Change { date: Date::sure(WallMs(stamp)), origin: Origin::Client, old: Image::ABSENT, new }
 }
 
 fn page_id(text: &str) -> PageId {
@@ -82,12 +85,14 @@ fn place_after(id: PageId, words: &[&str]) -> Place {
     let options = options(words);
     let changes = stamps(options.get("changes"));
     let greatest = changes.iter().map(|(_, stamp)| stamp.0).max().unwrap_or(0);
+    let doubted = options.get("doubt").map(|text| Stamp(text.parse().expect("a stamp")));
     let page = Page {
         changes: changes.into_iter().map(|(key, stamp)| (key, change(stamp.0))).collect(),
         untrimmed: stamps(options.get("untrimmed")),
         greatest_stamp: Stamp(greatest),
         era: Stamp(0),
         greatest_wall: WallMs(greatest),
+        doubts: Vec::from_iter(doubted.map(|stamp| Doubt { first: stamp, last: stamp })),
         is_seal: words.contains(&"seal"),
     };
     Place { page: page.next(id), before: Some((id, page)) }
@@ -101,6 +106,11 @@ fn show_page(id: PageId, page: &Page) -> String {
         if !list.is_empty() {
             write!(line, " {name}={}", list.join(",")).expect("a String takes all");
         }
+    }
+    let doubts =
+        Vec::from_iter(page.doubts.iter().map(|doubt| format!("{}-{}", doubt.first.0, doubt.last.0)));
+    if !doubts.is_empty() {
+        write!(line, " doubts={}", doubts.join(",")).expect("a String takes all");
     }
     assert_eq!(page.greatest_wall.0, page.greatest_stamp.0, "each change here has its stamp as its time");
     format!("{line} greatest={}{}", page.greatest_stamp.0, if page.is_seal { " seal" } else { "" })
@@ -133,6 +143,11 @@ impl Scripted for ScriptedFiler {
                 self.0.share_memory(filers.parse().expect("a number"));
                 Event::Alarm
             }
+            ["step", stamp] => {
+                let stamp = Stamp(stamp.parse().expect("a stamp"));
+                self.0.set_clock_steps(&[ClockStep { stamp, ..ClockStep::default() }]);
+                Event::Alarm
+            }
             ["volume", number] => Event::Volume(VolumeNumber(number.parse().expect("a number"))),
             ["report", names @ ..] => Event::Reported(keys(names)),
             ["await", id, names @ ..] => {
@@ -142,7 +157,10 @@ impl Scripted for ScriptedFiler {
             ["found", id, rest @ ..] => Event::Found(Some(place_after(page_id(id), rest))),
             ["search", "failed"] => Event::Found(None),
             ["has", name, stamps @ ..] => {
-                let changes = stamps.iter().map(|stamp| change(stamp.parse().expect("a stamp")));
+                let changes = stamps.iter().map(|text| {
+                    let stamp = text.trim_end_matches('?').parse().expect("a stamp");
+                    Change { date: Date::new(WallMs(stamp), text.ends_with('?')), ..change(stamp) }
+                });
                 Event::Changes(key(name), Some(changes.collect()))
             }
             ["failed", name] => Event::Changes(key(name), None),

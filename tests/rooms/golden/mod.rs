@@ -14,6 +14,7 @@ mod background;
 mod cas;
 mod consent;
 mod cut;
+mod dating;
 mod feed;
 mod filer;
 mod founding;
@@ -150,7 +151,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 44] = [
+const MACHINES: [(&str, Begin); 45] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -192,6 +193,7 @@ const MACHINES: [(&str, Begin); 44] = [
     ("passes", cut::passes),
     ("feed", feed::feed),
     ("filer", filer::filer),
+    ("dating", dating::dating),
     ("lookup", feed::lookup),
     ("mirror", sites::mirror),
     ("sites", sites::sites),

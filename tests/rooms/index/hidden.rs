@@ -21,7 +21,7 @@ use quoral::types::limits::{PARTITION_KEY_BYTES, UNFILED_ENTRIES_BYTES};
 use quoral::types::policy::Conflicts;
 use quoral::types::time::WallMs;
 use quoral::version::cas::holder::{AttemptId, Holder, Token};
-use quoral::version::cas::outbox::{Entry, Image, Origin, Outbox};
+use quoral::version::cas::outbox::{Date, Entry, Image, Origin, Outbox};
 use quoral::version::cas::version::{CasVersion, Hold, Register};
 use quoral::version::codec;
 use quoral::version::hlc::Stamp;
@@ -43,7 +43,8 @@ enum State {
 
 fn record(state: State) -> Record {
     let mut register = Register { stamp: Stamp(1), ..Register::ABSENT };
-    let entry = Entry { stamp: Stamp(1), wall: WallMs(1), origin: Origin::Client, old: Image::ABSENT };
+    let entry =
+        Entry { stamp: Stamp(1), date: Date::sure(WallMs(1)), origin: Origin::Client, old: Image::ABSENT };
     let holder = Holder::named(Token([1; 16]), AttemptId(1));
     match state {
         State::Purged | State::Filed => {}

@@ -158,8 +158,11 @@ impl Record {
             Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(self.values.len() as u64 + 1), mono };
         let register = self.register.clone();
         let base = CasVersion { ballot: ballot(1), is_vote: true, register, receipts: Receipts::default() };
-        let mut draft =
-            Draft::with_logging(Some(&base), moment, Logging { as_of: MapVersion(1), open: Some(LOG) });
+        let mut draft = Draft::with_logging(
+            Some(&base),
+            moment,
+            Logging { as_of: MapVersion(1), open: Some(LOG), is_in_doubt: false },
+        );
         let result = draft.run(command, None);
         if draft.is_changed() {
             self.register = draft.finish(ballot(2)).register;

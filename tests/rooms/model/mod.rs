@@ -9,6 +9,7 @@
 //! prevents.
 
 mod cas;
+mod dating;
 mod fallbacks;
 mod feed;
 mod filers;

@@ -52,6 +52,7 @@ fn a_search_finds_what_a_walk_finds_even_with_an_old_map() {
                 Goal::End,
                 Goal::StampAbove(Stamp(bound / 2)),
                 Goal::WallFrom { era: Stamp(0), wall: WallMs(bound) },
+                Goal::Beyond { era: Stamp(0), wall: WallMs(bound), stamp: Stamp(bound / 2) },
             ],
         );
         let is_early = |(_, page): &&(PageId, Page)| match goal {
@@ -59,6 +60,7 @@ fn a_search_finds_what_a_walk_finds_even_with_an_old_map() {
             Goal::StampAbove(stamp) => page.greatest_stamp <= stamp,
             Goal::WallFrom { wall, .. } => page.greatest_wall < wall,
             Goal::Seal => !page.is_seal,
+            Goal::Beyond { wall, stamp, .. } => page.greatest_wall <= wall && page.greatest_stamp < stamp,
         };
         let early = pages.iter().take_while(is_early).count();
         let page = pages.get(early).map_or(end, |(id, _)| *id);

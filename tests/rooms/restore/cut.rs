@@ -293,7 +293,7 @@ fn flaws_of(bug: Option<Bug>, random: StdRng) -> Vec<Flaw> {
     let write = world.write_of(add(SUM), None);
     world.run(0, &Command::Write(write));
     let mut expected: [Image; KEYS] = std::array::from_fn(|key| Image::of(&world.register(key)));
-    world.logging = Logging { as_of: MapVersion(LOG.0), open: Some(LOG) };
+    world.logging = Logging { as_of: MapVersion(LOG.0), open: Some(LOG), is_in_doubt: false };
 
     let ends = world.live();
     let restored = world.restored(ends);

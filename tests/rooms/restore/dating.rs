@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use quoral::history::cut::stamp_at;
-use quoral::history::dating::{Dating, Doubt, Era};
+use quoral::history::dating::{ClockFacts, Dating, Fault};
+use quoral::history::eras::{Era, add_doubt};
 use quoral::ring::histories::ClockStep;
 use quoral::types::limits::CLOCK_STEPS_MAX;
 use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
 
-const TOLERANCE: Duration = Duration::from_millis(5);
+const SKEW: Duration = Duration::from_millis(10);
 const NOW: WallMs = WallMs(10_000);
 
 fn stamp(ms: u64) -> Stamp {
@@ -20,14 +21,19 @@ fn step(last: u64, from: u64, to: u64) -> ClockStep {
     ClockStep { stamp: stamp(last), from: WallMs(from), to: WallMs(to) }
 }
 
+fn dating(at: u64, steps: &[ClockStep]) -> Dating {
+    let _guard = crate::canaries::keep_out();
+    Dating::new(WallMs(at), ClockFacts { steps, doubts: &[], skew: SKEW, now: NOW })
+}
+
 /// The changes have a date and a stamp each. Returns how many of them the cut has, whichever way they are shown.
-fn restored(steps: &[ClockStep], changes: &[(u64, u64)], at: u64) -> Result<usize, Doubt> {
+fn restored(steps: &[ClockStep], changes: &[(u64, u64)], at: u64) -> Result<usize, Fault> {
     let cut_of = |changes: Vec<&(u64, u64)>| {
-        let mut dating = Dating::new(WallMs(at), steps, TOLERANCE);
+        let mut dating = dating(at, steps);
         for (date, ms) in changes {
             dating.see(WallMs(*date), stamp(*ms));
         }
-        dating.cut(NOW)
+        dating.cut().map_err(|unsure| unsure.fault)
     };
     let cut = cut_of(changes.iter().collect());
     assert_eq!(cut, cut_of(changes.iter().rev().collect()));
@@ -36,7 +42,7 @@ fn restored(steps: &[ClockStep], changes: &[(u64, u64)], at: u64) -> Result<usiz
 
 #[test]
 fn without_a_change_the_cut_is_the_time_itself() {
-    assert_eq!(Dating::new(WallMs(7), &[], TOLERANCE).cut(NOW), Ok(stamp_at(WallMs(7), Stamp(0))));
+    assert_eq!(dating(7, &[]).cut(), Ok(stamp_at(WallMs(7), Stamp(0))));
 }
 
 #[test]
@@ -48,17 +54,17 @@ fn clocks_that_were_ahead_cost_only_the_times_of_the_fault_and_those_that_it_has
         for (at, count) in [(120, 1), (300, 4), (399, 4), (400, 5), (1_199, 5), (1_301, 5), (2_000, 6)] {
             assert_eq!(restored(steps, &changes, at), Ok(count), "{at} {steps:?}");
         }
-        assert_eq!(restored(steps, &changes, 1_250), Err(Doubt::Twice(back)));
+        assert_eq!(restored(steps, &changes, 1_250), Err(Fault::Twice));
     }
     assert_eq!(restored(&[ahead, back], &changes, 170), Ok(2));
-    assert_eq!(restored(&[ahead, back], &changes, 250), Err(Doubt::Jump(ahead)));
-    assert_eq!(restored(&[back], &changes, 250), Err(Doubt::Misdated(WallMs(1_210))));
+    assert_eq!(restored(&[ahead, back], &changes, 250), Err(Fault::Skipped));
+    assert_eq!(restored(&[back], &changes, 250), Err(Fault::Unknown));
 }
 
 #[test]
 fn a_fault_that_has_lasted_longer_than_the_clocks_were_off_has_no_true_time() {
     let steps = [step(200, 200, 300), step(900, 900, 800)];
-    assert_eq!(restored(&steps, &[(500, 500)], 450), Err(Doubt::Jump(steps[0])));
+    assert_eq!(restored(&steps, &[(500, 500)], 450), Err(Fault::Unknown));
 }
 
 #[test]
@@ -78,15 +84,15 @@ fn changes_that_are_dated_behind_do_not_count_for_an_earlier_time() {
     for (at, count) in [(1_000, 1), (1_900, 2), (2_100, 3)] {
         assert_eq!(restored(&steps, &changes, at), Ok(count), "{at}");
     }
-    assert_eq!(restored(&steps, &changes, 2_050), Err(Doubt::Jump(steps[1])));
+    assert_eq!(restored(&steps, &changes, 2_050), Err(Fault::Unknown));
     assert_eq!(Era::for_reader(&steps, WallMs(1_000)).end, Some(steps[0]));
     assert_eq!(Era::for_reader(&steps, WallMs(2_050)).end, Some(steps[1]));
 }
 
 #[test]
 fn wrong_dates_without_a_step_are_refused() {
-    assert_eq!(restored(&[], &[(20_000, 20_000)], 500), Err(Doubt::Misdated(WallMs(20_000))));
-    assert_eq!(restored(&[], &[(900, 900), (100, 901)], 500), Err(Doubt::Misdated(WallMs(900))));
+    assert_eq!(restored(&[], &[(20_000, 20_000)], 500), Err(Fault::Unknown));
+    assert_eq!(restored(&[], &[(900, 900), (100, 901)], 500), Err(Fault::Unknown));
 }
 
 #[test]
@@ -103,5 +109,20 @@ fn a_jump_that_only_a_paused_node_has_seen_hides_no_time_with_changes() {
     for (at, count) in [(300, 0), (500, 1), (800, 2)] {
         assert_eq!(restored(&steps, &[(400, 400), (600, 600)], at), Ok(count), "{at}");
     }
-    assert_eq!(restored(&steps, &[(200, 200), (900, 900)], 500), Err(Doubt::Jump(steps[0])));
+    assert_eq!(restored(&steps, &[(200, 200), (900, 900)], 500), Err(Fault::Skipped));
+}
+
+#[test]
+fn a_list_of_doubts_is_as_short_as_that_of_the_steps() {
+    let mut steps = Vec::new();
+    let mut doubts = Vec::new();
+    for ms in (100..10_000).step_by(100) {
+        add_doubt(&mut doubts, stamp(ms - 2), &steps);
+        add_doubt(&mut doubts, stamp(ms - 1), &steps);
+        assert!(doubts.len() <= steps.len() + 1);
+        if steps.len() == CLOCK_STEPS_MAX {
+            steps.remove(0);
+        }
+        steps.push(step(ms, ms, ms));
+    }
 }

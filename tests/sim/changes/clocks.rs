@@ -1,4 +1,4 @@
-//! Restores and readers after all clocks were wrong. Each write adds a key, so the number of keys tells which state was restored.
+//! Restores and readers after clocks were wrong. Each write adds a key, so the number of keys tells which state was restored.
 
 use std::sync::atomic::Ordering;
 
@@ -7,6 +7,7 @@ use quoral::proto::kv_client::KvClient;
 use quoral::proto::restores_client::RestoresClient;
 use quoral::proto::seek_history_request::Start;
 use quoral::proto::{self, HistoryShards, RestoredKeyspace};
+use quoral::types::time::WallMs;
 use tonic::Status;
 
 use super::audit::{Audit, scan};
@@ -74,9 +75,27 @@ impl Scene {
         self.stage.cluster.run_for(NOTED_MS);
     }
 
+    /// Stops all nodes, sets the clock of the first one, and starts the first `running` nodes.
+    fn cut_power(&mut self, first_offset_ms: i64, running: usize) {
+        let cluster = &mut self.stage.cluster;
+        for host in 0..cluster.hosts.len() {
+            if cluster.is_up(host) {
+                cluster.crash(host, Cluster::LOSES_ALL, false);
+            }
+        }
+        cluster.hosts[0].offset.store(first_offset_ms.cast_unsigned(), Ordering::Relaxed);
+        cluster.run_for(100);
+        for host in 0..running {
+            cluster.bounce(host);
+        }
+        self.stage.wait_out(Stage::unconnected).expect("the nodes start");
+        self.stage.cluster.run_for(NOTED_MS);
+    }
+
     fn put(&mut self) {
         self.keys += 1;
-        let node = self.keys % self.stage.cluster.hosts.len();
+        let cluster = &self.stage.cluster;
+        let node = self.keys % (0..cluster.hosts.len()).filter(|host| cluster.is_up(*host)).count();
         let key = self.keys.to_string().into();
         let request =
             proto::PutRequest { keyspace: KEYSPACE.into(), key, value: "1".into(), ..Default::default() };
@@ -117,6 +136,14 @@ impl Scene {
     fn assert_refuses(&mut self, at_ms: u64) {
         let status = self.restore(at_ms).expect_err("that time can't be placed");
         assert!(status.message().contains("a clock was wrong"), "{status}");
+    }
+
+    /// The times that the refusal of a restore offers, from the earliest to the latest.
+    fn offered(&mut self, at_ms: u64) -> Vec<u64> {
+        let status = self.restore(at_ms).expect_err("that time can't be placed");
+        let (_, offer) = status.message().split_once("nearest").expect("it offers other times");
+        let all = EPOCH_MS..EPOCH_MS + self.stage.cluster.now_ms();
+        all.filter(|ms| offer.contains(&WallMs(*ms).utc())).collect()
     }
 
     /// A reader that begins at the mark must get exactly the later keys.
@@ -235,4 +262,54 @@ fn one_wrong_clock_is_no_step() {
     scene.put();
     scene.assert_restores(&[during]);
     assert_eq!(scene.stage.cluster.newest_map().modes.histories.clock_steps, []);
+}
+
+/// Two nodes can't tell whose clock is right. No node runs when that doubt begins, or when it ends.
+fn restore_around_a_doubt(offset_ms: i64) {
+    let mut scene = Scene::new(3);
+    scene.put();
+    let before = scene.mark();
+    scene.put();
+    scene.cut_power(offset_ms, 2);
+    scene.put();
+    let during = scene.mark();
+    scene.put();
+    scene.cut_power(0, 3);
+    let after = scene.mark();
+    scene.put();
+    let [earlier, later] = scene.offered(during.at_ms)[..] else {
+        panic!("there is a sure time on each side")
+    };
+    assert!(before.at_ms < earlier && later <= after.at_ms);
+    let offered = [Mark { at_ms: earlier, keys: 2 }, Mark { at_ms: later, keys: after.keys }];
+    scene.assert_restores(&[before, offered[0], offered[1], after]);
+}
+
+#[test]
+fn a_doubt_with_a_clock_that_is_behind_costs_only_its_own_times() {
+    apart!();
+    restore_around_a_doubt(-HOUR_MS);
+}
+
+#[test]
+#[ignore = "long: ./check full runs it"]
+fn a_doubt_with_a_clock_that_is_ahead_costs_only_its_own_times() {
+    apart!();
+    restore_around_a_doubt(HOUR_MS);
+}
+
+#[test]
+fn a_write_right_after_a_small_jump_back_does_not_count_for_an_earlier_time() {
+    apart!();
+    let mut scene = Scene::new(1);
+    scene.stage.cluster.run_for(NOTED_MS);
+    scene.put();
+    scene.stage.cluster.run_for(2 * NOTED_MS);
+    let before = scene.mark();
+    scene.stage.cluster.hosts[0].offset.store((-3_000_i64).cast_unsigned(), Ordering::Relaxed);
+    scene.put();
+    scene.stage.cluster.run_for(NOTED_MS);
+    scene.set_clocks(0, false);
+    let offered = scene.offered(before.at_ms);
+    scene.assert_restores(&[Mark { at_ms: offered[0], keys: 1 }, Mark { at_ms: offered[1], keys: 2 }]);
 }

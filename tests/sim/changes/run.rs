@@ -14,7 +14,8 @@ use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::restores_client::RestoresClient;
 use quoral::proto::{self, Sibling, transact_action::Kind};
 use quoral::storage::schema;
-use quoral::types::time::WallMs;
+use quoral::types::limits::CLOCK_SKEW_DEFAULT;
+use quoral::types::time::{WallMs, millis};
 use quoral::version::hlc::Stamp;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -370,8 +371,9 @@ impl Play<'_> {
         }
         let histories = &map.modes.histories;
         // The offset of a clock that is behind wraps, so it counts as far ahead.
-        if stage.ahead_ms < 2_000 && !histories.clock_steps.is_empty() {
-            return Err(format!("no clock was far off, but the map has {:?}", histories.clock_steps));
+        let was_clock_wrong = stage.ahead_ms > millis(CLOCK_SKEW_DEFAULT);
+        if !was_clock_wrong && !histories.clock_steps.is_empty() {
+            return Err(format!("no clock was wrong, but the map has {:?}", histories.clock_steps));
         }
         let earliest = histories.open_logs().filter_map(|(_, log)| histories.earliest_time(log)).max();
         let at_ms = earliest
@@ -384,9 +386,7 @@ impl Play<'_> {
         let node = stage.members()[0];
         let begin = async move { begin_restore(channel(node), "_then", Some(at_ms)).await };
         match stage.operator.run(&mut stage.cluster, begin) {
-            Err(status)
-                if !histories.clock_steps.is_empty() && status.message().contains("a clock was wrong") =>
-            {
+            Err(status) if was_clock_wrong && status.message().contains("a clock was wrong") => {
                 totals.add("restores.refused", 1);
                 return restore_after_wrong_clocks(stage, &self.transfers);
             }

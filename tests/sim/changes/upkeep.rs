@@ -16,7 +16,7 @@ use quoral::types::ids::LogId;
 use quoral::types::log_position::VolumeNumber;
 use quoral::types::policy::volume_name;
 use quoral::types::time::WallMs;
-use quoral::version::cas::outbox::{Entry, Image, Origin, Outbox};
+use quoral::version::cas::outbox::{Date, Entry, Image, Origin, Outbox};
 use quoral::version::cas::version::CasVersion;
 use quoral::version::codec::encode_record;
 use quoral::version::record::Record;
@@ -118,7 +118,12 @@ fn the_scrub_throws_an_outbox_away_whose_log_has_left_the_map() {
     stage.wait_out(Stage::unequal).expect("all replicas get the write");
     let record = stage.record(0, "key").expect("it is written");
     let mut version = CasVersion::clone(record.cas().expect("it has the policy of its keyspace"));
-    let entry = Entry { stamp: record.stamp(), wall: WallMs(1), origin: Origin::Client, old: Image::ABSENT };
+    let entry = Entry {
+        stamp: record.stamp(),
+        date: Date::sure(WallMs(1)),
+        origin: Origin::Client,
+        old: Image::ABSENT,
+    };
     version.register.outbox = Some(Arc::new(Outbox { log: LogId(1), entries: vec![entry] }));
     let storage_key = stage.storage_key("key");
     let value = stored::encode(&storage_key, None, &encode_record(&Record::Cas(Arc::new(version))));

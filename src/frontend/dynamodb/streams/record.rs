@@ -36,7 +36,7 @@ pub fn of(
     let item = Item::from_json(with_key)?;
     let keys = item.only(known.stream.key.names());
     let mut size = keys.size();
-    let mut body = Answer::of("ApproximateCreationDateTime", change.wall.0 / 1_000);
+    let mut body = Answer::of("ApproximateCreationDateTime", change.date.wall().0 / 1_000);
     body.add_json("Keys", &keys.to_json());
     for (member, image) in [("NewImage", shown_new), ("OldImage", shown_old)] {
         let Some(json) = image else { continue };
