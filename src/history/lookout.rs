@@ -33,7 +33,10 @@ pub struct Dated {
 
 impl Dated {
     pub fn include(&mut self, page: &Page) {
-        (self.era, self.date) = (self.era, self.date).max((page.era, page.greatest_wall));
+        // The greatest date of an era with a doubt may be wrong. It would show a step back that the clocks have not made.
+        if page.doubts.iter().all(|doubt| doubt.last <= page.era) {
+            (self.era, self.date) = (self.era, self.date).max((page.era, page.greatest_wall));
+        }
         self.doubted = page.doubts.iter().map(|doubt| doubt.last).fold(self.doubted, Stamp::max);
     }
 }

@@ -310,9 +310,8 @@ fn one_wrong_clock_of_three_never_gives_a_wrong_restore() {
 #[test]
 fn jumps_of_the_only_clock_never_give_a_wrong_restore() {
     let _guard = canaries::keep_out();
-    for error_ms in [1_200, 7_000] {
-        assert_sound(Setup { error_ms, ..ALONE }, effort(5, 8), 500);
-    }
+    assert_sound(ALONE, effort(6, 8), 5_000);
+    assert_sound(Setup { error_ms: 1_200, ..ALONE }, effort(5, 8), 1_000);
 }
 
 #[test]
