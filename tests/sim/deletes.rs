@@ -102,7 +102,7 @@ pub fn does(cluster: &mut Cluster, deed: Deed, ask: Ask) -> Op {
 }
 
 /// Sends one request. Returns whether it succeeded.
-fn tries(cluster: &mut Cluster, deed: Deed, ask: Ask) -> bool {
+pub fn tries(cluster: &mut Cluster, deed: Deed, ask: Ask) -> bool {
     let number = cluster.recorder.ops().len();
     let names = cluster.node_names();
     let recorder = cluster.recorder.clone();

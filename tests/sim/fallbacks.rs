@@ -13,7 +13,9 @@ use quoral::types::key::Position;
 
 use crate::client::Ask;
 use crate::cluster::Cluster;
-use crate::deletes::{Deed, HASTY, ask, cluster, dead, does, places, records, space, until_purged, with};
+use crate::deletes::{
+    Deed, HASTY, ask, cluster, dead, does, places, records, space, tries, until_purged, with,
+};
 use crate::draw::default_space;
 use crate::history::Space;
 use crate::owners::{is_over, member, step_until};
@@ -141,8 +143,9 @@ fn a_node_that_joins_or_leaves_takes_no_only_copy() {
     replace(&mut cluster, others[1], others[0]);
     cluster.run_for(NOTICED_MS);
     for departing in [others[0], 3] {
-        does(&mut cluster, Deed::Put, ask(departing, &space, 1));
+        assert!(!tries(&mut cluster, Deed::Put, ask(departing, &space, 1)), "node {departing}");
     }
+    does(&mut cluster, Deed::Put, ask(others[1], &space, 1));
     assert_eq!([others[0], 3, others[1]].map(|node| only_copies(&cluster, node) > 0), [false, false, true]);
 }
 
