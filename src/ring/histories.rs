@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::kept::Dropped;
+use super::dropped::Dropped;
 use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::change_ends::DroppedEnds;

@@ -47,6 +47,7 @@ pub mod candidacy;
 mod clock_steps;
 pub mod decree;
 pub mod discard;
+pub mod dropped;
 mod dropped_ends;
 mod flow;
 mod format;

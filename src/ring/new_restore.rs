@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::access::Audited;
+use super::dropped::{Dropped, Schema};
 use super::histories::Log;
-use super::kept::{Dropped, Schema};
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::modes::ModesUpdate;
 use super::release::Feature;

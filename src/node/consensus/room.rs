@@ -34,9 +34,9 @@ impl Consensus {
         let checked = match (mutation.room(), mutation) {
             // The records of transactions and the pages that seal a volume have their shares of the reserve.
             _ if route.keyspace.is_ledger() => Ok(()),
-            (_, Mutation::Put(page)) if route.keyspace.is_volume() => {
-                committer.check_room(page.len()).or_else(|full| if Page::is_bare(page) { Ok(()) } else { Err(full) })
-            }
+            (_, Mutation::Put(page)) if route.keyspace.is_volume() => committer
+                .check_room(page.len())
+                .or_else(|full| if Page::is_bare(page) { Ok(()) } else { Err(full) }),
             (Some(bytes), _) => committer.check_room(bytes),
             (None, _) if mutation.is_check() || !has_history(route) => Ok(()),
             (None, _) if committer.disks().is_full() => committer.check_reserve(Share::OldValues),
