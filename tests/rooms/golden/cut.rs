@@ -4,7 +4,7 @@
 //! has the stamp 12, and was made at the time 9. The ends of all logs are one number, which is 0 at first.
 
 use quoral::history::cut::Passes;
-use quoral::version::cas::outbox::{Change, Image, Origin};
+use quoral::version::cas::outbox::{Change, Date, Image, Origin};
 
 use super::*;
 
@@ -27,7 +27,7 @@ impl Scripted for Passes<u32> {
         match words[0] {
             "change" => {
                 let new = Image { stamp, ..Image::ABSENT };
-                self.see(&Change { wall, origin: Origin::Client, old: Image::ABSENT, new });
+                self.see(&Change { date: Date::sure(wall), origin: Origin::Client, old: Image::ABSENT, new });
             }
             "reached" => self.include(wall, stamp),
             "ends" => {

@@ -220,7 +220,11 @@ fn the_ends_of_dropped_changes_do_not_outlast_the_next_drop() {
     let id = LogId(map.version.0);
     let start_of = |volume| LogPosition::start_of(PageId::first_of(VolumeNumber(volume)));
     let without = |map: ClusterMap, volume| {
-        let steps = [Upkeep::Add(NOW), Upkeep::Seal(VolumeNumber(volume)), Upkeep::DropOldest(Filed::new())];
+        let steps = [
+            Upkeep::Add(NOW),
+            Upkeep::Seal(VolumeNumber(volume), Duration::ZERO),
+            Upkeep::DropOldest(Filed::new()),
+        ];
         steps.into_iter().fold(map, |map, step| after(&map, step))
     };
     let ends_of =

@@ -10,7 +10,7 @@ use quoral::types::key::Key;
 use quoral::types::limits::{LOOK_BACK_BYTES, LOOK_BACK_PAGE_BYTES};
 use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
 use quoral::types::time::WallMs;
-use quoral::version::cas::outbox::{Change, Image, Origin};
+use quoral::version::cas::outbox::{Change, Date, Image, Origin};
 use quoral::version::payload::Payload;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -26,7 +26,10 @@ fn start_of(volume: u32) -> LogPosition {
 fn change(is_record: bool) -> (Key, Change) {
     let new = Image { payload: Payload::Value("v".into()), ..Image::ABSENT };
     let old = if is_record { Image::ABSENT } else { new.clone() };
-    (Key::new("k", "").expect("a short key"), Change { wall: WallMs(0), origin: Origin::Client, old, new })
+    (
+        Key::new("k", "").expect("a short key"),
+        Change { date: Date::sure(WallMs(0)), origin: Origin::Client, old, new },
+    )
 }
 
 /// All its volumes are sealed.
