@@ -774,9 +774,15 @@ impl Level {
 }
 /// Generated client implementations.
 pub mod kv_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads and writes keys. Any node answers for any key.
     ///
     /// The deadline of a request is the shorter of gRPC's own and `timeout_ms`. It is 5 s if there is neither.
@@ -810,18 +816,22 @@ pub mod kv_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> KvClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> KvClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             KvClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -864,7 +874,11 @@ pub mod kv_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Put");
             let mut req = request.into_request();
@@ -879,7 +893,11 @@ pub mod kv_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Get");
             let mut req = request.into_request();
@@ -895,7 +913,11 @@ pub mod kv_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Delete");
             let mut req = request.into_request();
@@ -906,12 +928,18 @@ pub mod kv_client {
         pub async fn scan(
             &mut self,
             request: impl tonic::IntoRequest<super::ScanRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ScanResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ScanResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Scan");
             let mut req = request.into_request();
@@ -927,7 +955,11 @@ pub mod kv_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Batch");
             let mut req = request.into_request();
@@ -947,7 +979,11 @@ pub mod kv_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Session");
             let mut req = request.into_streaming_request();
@@ -958,11 +994,18 @@ pub mod kv_client {
         pub async fn put_if(
             &mut self,
             request: impl tonic::IntoRequest<super::PutIfRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/PutIf");
             let mut req = request.into_request();
@@ -973,11 +1016,18 @@ pub mod kv_client {
         pub async fn delete_if(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteIfRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/DeleteIf");
             let mut req = request.into_request();
@@ -989,11 +1039,18 @@ pub mod kv_client {
         pub async fn add(
             &mut self,
             request: impl tonic::IntoRequest<super::AddRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Add");
             let mut req = request.into_request();
@@ -1004,11 +1061,18 @@ pub mod kv_client {
         pub async fn touch(
             &mut self,
             request: impl tonic::IntoRequest<super::TouchRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Touch");
             let mut req = request.into_request();
@@ -1024,11 +1088,18 @@ pub mod kv_client {
         pub async fn get_and_touch(
             &mut self,
             request: impl tonic::IntoRequest<super::TouchRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/GetAndTouch");
             let mut req = request.into_request();
@@ -1040,11 +1111,18 @@ pub mod kv_client {
         pub async fn put_typed(
             &mut self,
             request: impl tonic::IntoRequest<super::PutTypedRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/PutTyped");
             let mut req = request.into_request();
@@ -1055,11 +1133,18 @@ pub mod kv_client {
         pub async fn transact(
             &mut self,
             request: impl tonic::IntoRequest<super::TransactRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransactResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::TransactResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/Transact");
             let mut req = request.into_request();
@@ -1070,11 +1155,18 @@ pub mod kv_client {
         pub async fn transact_get(
             &mut self,
             request: impl tonic::IntoRequest<super::TransactGetRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransactGetResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::TransactGetResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Kv/TransactGet");
             let mut req = request.into_request();
@@ -1086,7 +1178,13 @@ pub mod kv_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod kv_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with KvServer.
     #[async_trait]
@@ -1110,7 +1208,8 @@ pub mod kv_server {
         /// Server streaming response type for the Scan method.
         type ScanStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ScanResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Reads a range of sort keys of one partition key, or the whole keyspace, page by page.
         async fn scan(
@@ -1126,7 +1225,8 @@ pub mod kv_server {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SessionResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Runs many requests at the same time on one stream. Each is answered when it is finished, and answers are
         /// matched to requests by id. When the client has sent its last request, the remaining answers come and the
@@ -1139,23 +1239,35 @@ pub mod kv_server {
         async fn put_if(
             &self,
             request: tonic::Request<super::PutIfRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Deletes a key if a condition holds.
         async fn delete_if(
             &self,
             request: tonic::Request<super::DeleteIfRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Adds to the decimal number that a key holds. An absent key counts as 0. Returns INVALID_ARGUMENT if the value is no
         /// number, or if the sum does not fit into 64 bits with a sign.
         async fn add(
             &self,
             request: tonic::Request<super::AddRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Gives a value a new time to live and a new stamp, if it is still there.
         async fn touch(
             &self,
             request: tonic::Request<super::TouchRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Does a Touch, and returns the value in `current`. If the key is absent, `applied` is false and `current` is not set.
         ///
         /// A retry with the same request id does not touch the key again, and has the `applied` and `stamp` of the first attempt.
@@ -1165,23 +1277,35 @@ pub mod kv_server {
         async fn get_and_touch(
             &self,
             request: tonic::Request<super::TouchRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
         /// right `write`. It has no condition, so `applied` is true.
         async fn put_typed(
             &self,
             request: tonic::Request<super::PutTypedRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConditionalResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionalResponse>,
+            tonic::Status,
+        >;
         /// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
         async fn transact(
             &self,
             request: tonic::Request<super::TransactRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransactResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TransactResponse>,
+            tonic::Status,
+        >;
         /// Reads several keys at one instant.
         async fn transact_get(
             &self,
             request: tonic::Request<super::TransactGetRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransactGetResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TransactGetResponse>,
+            tonic::Status,
+        >;
     }
     /// Reads and writes keys. Any node answers for any key.
     ///
@@ -1207,7 +1331,10 @@ pub mod kv_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1251,7 +1378,10 @@ pub mod kv_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -1259,12 +1389,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Put" => {
                     #[allow(non_camel_case_types)]
                     struct PutSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::PutRequest> for PutSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::PutRequest>
+                    for PutSvc<T> {
                         type Response = super::PutResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PutRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::put(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::put(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1293,12 +1432,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Get" => {
                     #[allow(non_camel_case_types)]
                     struct GetSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::GetRequest> for GetSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::GetRequest>
+                    for GetSvc<T> {
                         type Response = super::GetResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::GetRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::get(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::get(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1327,12 +1475,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::DeleteRequest> for DeleteSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::DeleteRequest>
+                    for DeleteSvc<T> {
                         type Response = super::DeleteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DeleteRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1361,13 +1518,22 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Scan" => {
                     #[allow(non_camel_case_types)]
                     struct ScanSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::ServerStreamingService<super::ScanRequest> for ScanSvc<T> {
+                    impl<T: Kv> tonic::server::ServerStreamingService<super::ScanRequest>
+                    for ScanSvc<T> {
                         type Response = super::ScanResponse;
                         type ResponseStream = T::ScanStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ScanRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScanRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::scan(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::scan(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1396,12 +1562,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Batch" => {
                     #[allow(non_camel_case_types)]
                     struct BatchSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::BatchRequest> for BatchSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::BatchRequest>
+                    for BatchSvc<T> {
                         type Response = super::BatchResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BatchRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BatchRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::batch(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::batch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1430,16 +1605,24 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Session" => {
                     #[allow(non_camel_case_types)]
                     struct SessionSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::StreamingService<super::SessionRequest> for SessionSvc<T> {
+                    impl<T: Kv> tonic::server::StreamingService<super::SessionRequest>
+                    for SessionSvc<T> {
                         type Response = super::SessionResponse;
                         type ResponseStream = T::SessionStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::SessionRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SessionRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::session(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::session(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1468,12 +1651,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/PutIf" => {
                     #[allow(non_camel_case_types)]
                     struct PutIfSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::PutIfRequest> for PutIfSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::PutIfRequest>
+                    for PutIfSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PutIfRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutIfRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::put_if(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::put_if(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1502,12 +1694,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/DeleteIf" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteIfSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::DeleteIfRequest> for DeleteIfSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::DeleteIfRequest>
+                    for DeleteIfSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DeleteIfRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteIfRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::delete_if(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::delete_if(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1536,12 +1737,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Add" => {
                     #[allow(non_camel_case_types)]
                     struct AddSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::AddRequest> for AddSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::AddRequest>
+                    for AddSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AddRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::add(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::add(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1570,12 +1780,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Touch" => {
                     #[allow(non_camel_case_types)]
                     struct TouchSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::TouchRequest> for TouchSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::TouchRequest>
+                    for TouchSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TouchRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TouchRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::touch(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::touch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1604,12 +1823,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/GetAndTouch" => {
                     #[allow(non_camel_case_types)]
                     struct GetAndTouchSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::TouchRequest> for GetAndTouchSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::TouchRequest>
+                    for GetAndTouchSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TouchRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TouchRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::get_and_touch(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::get_and_touch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1638,12 +1866,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/PutTyped" => {
                     #[allow(non_camel_case_types)]
                     struct PutTypedSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::PutTypedRequest> for PutTypedSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::PutTypedRequest>
+                    for PutTypedSvc<T> {
                         type Response = super::ConditionalResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PutTypedRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutTypedRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::put_typed(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::put_typed(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1672,12 +1909,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/Transact" => {
                     #[allow(non_camel_case_types)]
                     struct TransactSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::TransactRequest> for TransactSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::TransactRequest>
+                    for TransactSvc<T> {
                         type Response = super::TransactResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TransactRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TransactRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::transact(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::transact(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1706,15 +1952,21 @@ pub mod kv_server {
                 "/quoral.v1.Kv/TransactGet" => {
                     #[allow(non_camel_case_types)]
                     struct TransactGetSvc<T: Kv>(pub Arc<T>);
-                    impl<T: Kv> tonic::server::UnaryService<super::TransactGetRequest> for TransactGetSvc<T> {
+                    impl<T: Kv> tonic::server::UnaryService<super::TransactGetRequest>
+                    for TransactGetSvc<T> {
                         type Response = super::TransactGetResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TransactGetRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Kv>::transact_get(&inner, request).await };
+                            let fut = async move {
+                                <T as Kv>::transact_get(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1740,13 +1992,25 @@ pub mod kv_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2951,9 +3215,15 @@ pub struct MissingNode {
 }
 /// Generated client implementations.
 pub mod cluster_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Shows and changes the cluster, for operators. Any node answers.
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
@@ -2985,18 +3255,22 @@ pub mod cluster_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ClusterClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ClusterClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3039,7 +3313,11 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Status");
             let mut req = request.into_request();
@@ -3054,7 +3332,11 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Layout");
             let mut req = request.into_request();
@@ -3066,15 +3348,25 @@ pub mod cluster_client {
         pub async fn create_keyspace(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateKeyspaceResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::CreateKeyspaceResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/CreateKeyspace");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/CreateKeyspace",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "CreateKeyspace"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "CreateKeyspace"));
             self.inner.unary(req, path, codec).await
         }
         /// Changes the policy of a keyspace. Fields that are not set stay as they are; `conflicts` and `n` can't
@@ -3083,15 +3375,25 @@ pub mod cluster_client {
         pub async fn update_keyspace(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateKeyspaceResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateKeyspaceResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/UpdateKeyspace");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/UpdateKeyspace",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "UpdateKeyspace"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "UpdateKeyspace"));
             self.inner.unary(req, path, codec).await
         }
         /// Drops a keyspace. Every node deletes its records. A keyspace that is created later under the same name is
@@ -3099,42 +3401,71 @@ pub mod cluster_client {
         pub async fn drop_keyspace(
             &mut self,
             request: impl tonic::IntoRequest<super::DropKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropKeyspaceResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::DropKeyspaceResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/DropKeyspace");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/DropKeyspace",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "DropKeyspace"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "DropKeyspace"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_keyspaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListKeyspacesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListKeyspacesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListKeyspacesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/ListKeyspaces");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/ListKeyspaces",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "ListKeyspaces"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "ListKeyspaces"));
             self.inner.unary(req, path, codec).await
         }
         /// Where a key is stored, and which version each replica has now.
         pub async fn explain(
             &mut self,
             request: impl tonic::IntoRequest<super::ExplainRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExplainResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Explain");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/Explain",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Explain"));
             self.inner.unary(req, path, codec).await
@@ -3147,7 +3478,11 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Hints");
             let mut req = request.into_request();
@@ -3160,12 +3495,18 @@ pub mod cluster_client {
         pub async fn repair(
             &mut self,
             request: impl tonic::IntoRequest<super::RepairRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::RepairResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RepairResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Repair");
             let mut req = request.into_request();
@@ -3177,13 +3518,22 @@ pub mod cluster_client {
         pub async fn workers(
             &mut self,
             request: impl tonic::IntoRequest<super::WorkersRequest>,
-        ) -> std::result::Result<tonic::Response<super::WorkersResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::WorkersResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Workers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/Workers",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Workers"));
             self.inner.unary(req, path, codec).await
@@ -3196,7 +3546,11 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Top");
             let mut req = request.into_request();
@@ -3213,11 +3567,18 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/ChangeNodes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/ChangeNodes",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "ChangeNodes"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "ChangeNodes"));
             self.inner.unary(req, path, codec).await
         }
         /// What is staged, what would move, and what moves now.
@@ -3228,7 +3589,11 @@ pub mod cluster_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Plan");
             let mut req = request.into_request();
@@ -3240,15 +3605,25 @@ pub mod cluster_client {
         pub async fn identify(
             &mut self,
             request: impl tonic::IntoRequest<super::IdentifyRequest>,
-        ) -> std::result::Result<tonic::Response<super::IdentifyResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Cluster/Identify");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Cluster/Identify",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Cluster", "Identify"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Cluster", "Identify"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3256,7 +3631,13 @@ pub mod cluster_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod cluster_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
     #[async_trait]
@@ -3276,24 +3657,36 @@ pub mod cluster_server {
         async fn create_keyspace(
             &self,
             request: tonic::Request<super::CreateKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateKeyspaceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateKeyspaceResponse>,
+            tonic::Status,
+        >;
         /// Changes the policy of a keyspace. Fields that are not set stay as they are; `conflicts` and `n` can't
         /// change. Returns NOT_FOUND if there is no keyspace of that name, and ABORTED if the cluster map is not at
         /// `if_version` any more, or the keyspace was dropped and created again meanwhile.
         async fn update_keyspace(
             &self,
             request: tonic::Request<super::UpdateKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateKeyspaceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateKeyspaceResponse>,
+            tonic::Status,
+        >;
         /// Drops a keyspace. Every node deletes its records. A keyspace that is created later under the same name is
         /// another one and begins empty. The errors are those of UpdateKeyspace. `default` can't be dropped.
         async fn drop_keyspace(
             &self,
             request: tonic::Request<super::DropKeyspaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropKeyspaceResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DropKeyspaceResponse>,
+            tonic::Status,
+        >;
         async fn list_keyspaces(
             &self,
             request: tonic::Request<super::ListKeyspacesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListKeyspacesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListKeyspacesResponse>,
+            tonic::Status,
+        >;
         /// Where a key is stored, and which version each replica has now.
         async fn explain(
             &self,
@@ -3307,7 +3700,8 @@ pub mod cluster_server {
         /// Server streaming response type for the Repair method.
         type RepairStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::RepairResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Compares all replicas now and makes them equal, except for what was written in the last seconds. Reports
         /// its progress until it is done. Returns NOT_FOUND if there is no such keyspace. When the caller
@@ -3344,7 +3738,10 @@ pub mod cluster_server {
         async fn identify(
             &self,
             request: tonic::Request<super::IdentifyRequest>,
-        ) -> std::result::Result<tonic::Response<super::IdentifyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::IdentifyResponse>,
+            tonic::Status,
+        >;
     }
     /// Shows and changes the cluster, for operators. Any node answers.
     #[derive(Debug)]
@@ -3368,7 +3765,10 @@ pub mod cluster_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3412,7 +3812,10 @@ pub mod cluster_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3420,12 +3823,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest> for StatusSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::StatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::StatusRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StatusRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3454,12 +3866,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Layout" => {
                     #[allow(non_camel_case_types)]
                     struct LayoutSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::LayoutRequest> for LayoutSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::LayoutRequest>
+                    for LayoutSvc<T> {
                         type Response = super::LayoutResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::LayoutRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LayoutRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::layout(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::layout(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3488,15 +3909,23 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/CreateKeyspace" => {
                     #[allow(non_camel_case_types)]
                     struct CreateKeyspaceSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::CreateKeyspaceRequest> for CreateKeyspaceSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::CreateKeyspaceRequest>
+                    for CreateKeyspaceSvc<T> {
                         type Response = super::CreateKeyspaceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateKeyspaceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::create_keyspace(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::create_keyspace(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3525,15 +3954,23 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/UpdateKeyspace" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateKeyspaceSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::UpdateKeyspaceRequest> for UpdateKeyspaceSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::UpdateKeyspaceRequest>
+                    for UpdateKeyspaceSvc<T> {
                         type Response = super::UpdateKeyspaceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateKeyspaceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::update_keyspace(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::update_keyspace(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3562,15 +3999,23 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/DropKeyspace" => {
                     #[allow(non_camel_case_types)]
                     struct DropKeyspaceSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::DropKeyspaceRequest> for DropKeyspaceSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::DropKeyspaceRequest>
+                    for DropKeyspaceSvc<T> {
                         type Response = super::DropKeyspaceResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DropKeyspaceRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::drop_keyspace(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::drop_keyspace(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3599,15 +4044,23 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/ListKeyspaces" => {
                     #[allow(non_camel_case_types)]
                     struct ListKeyspacesSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListKeyspacesRequest> for ListKeyspacesSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ListKeyspacesRequest>
+                    for ListKeyspacesSvc<T> {
                         type Response = super::ListKeyspacesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListKeyspacesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::list_keyspaces(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::list_keyspaces(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3636,12 +4089,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Explain" => {
                     #[allow(non_camel_case_types)]
                     struct ExplainSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ExplainRequest> for ExplainSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::ExplainRequest>
+                    for ExplainSvc<T> {
                         type Response = super::ExplainResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ExplainRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExplainRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::explain(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::explain(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3670,12 +4132,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Hints" => {
                     #[allow(non_camel_case_types)]
                     struct HintsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::HintsRequest> for HintsSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::HintsRequest>
+                    for HintsSvc<T> {
                         type Response = super::HintsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::HintsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HintsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::hints(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::hints(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3704,13 +4175,24 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Repair" => {
                     #[allow(non_camel_case_types)]
                     struct RepairSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::ServerStreamingService<super::RepairRequest> for RepairSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::ServerStreamingService<super::RepairRequest>
+                    for RepairSvc<T> {
                         type Response = super::RepairResponse;
                         type ResponseStream = T::RepairStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RepairRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RepairRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::repair(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::repair(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3739,12 +4221,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Workers" => {
                     #[allow(non_camel_case_types)]
                     struct WorkersSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::WorkersRequest> for WorkersSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::WorkersRequest>
+                    for WorkersSvc<T> {
                         type Response = super::WorkersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WorkersRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WorkersRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::workers(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::workers(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3773,12 +4264,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Top" => {
                     #[allow(non_camel_case_types)]
                     struct TopSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::TopRequest> for TopSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::TopRequest>
+                    for TopSvc<T> {
                         type Response = super::TopResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TopRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::top(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::top(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3807,15 +4307,23 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/ChangeNodes" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeNodesSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ChangeNodesRequest> for ChangeNodesSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ChangeNodesRequest>
+                    for ChangeNodesSvc<T> {
                         type Response = super::PlanResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ChangeNodesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::change_nodes(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::change_nodes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3844,12 +4352,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Plan" => {
                     #[allow(non_camel_case_types)]
                     struct PlanSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::PlanRequest> for PlanSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::PlanRequest>
+                    for PlanSvc<T> {
                         type Response = super::PlanResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PlanRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::plan(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::plan(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3878,12 +4395,21 @@ pub mod cluster_server {
                 "/quoral.v1.Cluster/Identify" => {
                     #[allow(non_camel_case_types)]
                     struct IdentifySvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::IdentifyRequest> for IdentifySvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::IdentifyRequest>
+                    for IdentifySvc<T> {
                         type Response = super::IdentifyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::IdentifyRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::IdentifyRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::identify(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::identify(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3909,13 +4435,25 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4058,9 +4596,15 @@ pub struct UserChanged {
 }
 /// Generated client implementations.
 pub mod users_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Users, their rights and their tokens. Any node answers. `WhoAmI` is open to each user, and all other calls need the
     /// right `admin`. A change returns NOT_FOUND for an unknown user, token or keyspace, and FAILED_PRECONDITION while a node
     /// runs a release without users.
@@ -4094,18 +4638,22 @@ pub mod users_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> UsersClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> UsersClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             UsersClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4148,7 +4696,11 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/WhoAmI");
             let mut req = request.into_request();
@@ -4158,13 +4710,22 @@ pub mod users_client {
         pub async fn list_users(
             &mut self,
             request: impl tonic::IntoRequest<super::ListUsersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListUsersResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/ListUsers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Users/ListUsers",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Users", "ListUsers"));
             self.inner.unary(req, path, codec).await
@@ -4177,7 +4738,11 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/AddUser");
             let mut req = request.into_request();
@@ -4192,11 +4757,18 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/RemoveUser");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Users/RemoveUser",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Users", "RemoveUser"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Users", "RemoveUser"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn grant_rights(
@@ -4206,11 +4778,18 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/GrantRights");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Users/GrantRights",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Users", "GrantRights"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Users", "GrantRights"));
             self.inner.unary(req, path, codec).await
         }
         /// Takes back rights, which must be named as they were granted. Returns INVALID_ARGUMENT for one that the user lacks.
@@ -4221,11 +4800,18 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/RevokeRights");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Users/RevokeRights",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Users", "RevokeRights"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Users", "RevokeRights"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn add_token(
@@ -4235,7 +4821,11 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/AddToken");
             let mut req = request.into_request();
@@ -4250,11 +4840,18 @@ pub mod users_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Users/RevokeToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Users/RevokeToken",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Users", "RevokeToken"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Users", "RevokeToken"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -4262,7 +4859,13 @@ pub mod users_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod users_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with UsersServer.
     #[async_trait]
@@ -4275,7 +4878,10 @@ pub mod users_server {
         async fn list_users(
             &self,
             request: tonic::Request<super::ListUsersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListUsersResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        >;
         /// Adds a user with a first token. Returns ALREADY_EXISTS if the name is taken.
         async fn add_user(
             &self,
@@ -4329,7 +4935,10 @@ pub mod users_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -4373,7 +4982,10 @@ pub mod users_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -4381,12 +4993,21 @@ pub mod users_server {
                 "/quoral.v1.Users/WhoAmI" => {
                     #[allow(non_camel_case_types)]
                     struct WhoAmISvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::WhoAmIRequest> for WhoAmISvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::WhoAmIRequest>
+                    for WhoAmISvc<T> {
                         type Response = super::WhoAmIResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WhoAmIRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WhoAmIRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::who_am_i(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::who_am_i(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4415,12 +5036,21 @@ pub mod users_server {
                 "/quoral.v1.Users/ListUsers" => {
                     #[allow(non_camel_case_types)]
                     struct ListUsersSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::ListUsersRequest> for ListUsersSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::ListUsersRequest>
+                    for ListUsersSvc<T> {
                         type Response = super::ListUsersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ListUsersRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListUsersRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::list_users(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::list_users(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4449,12 +5079,21 @@ pub mod users_server {
                 "/quoral.v1.Users/AddUser" => {
                     #[allow(non_camel_case_types)]
                     struct AddUserSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::AddUserRequest> for AddUserSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::AddUserRequest>
+                    for AddUserSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AddUserRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddUserRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::add_user(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::add_user(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4483,15 +5122,21 @@ pub mod users_server {
                 "/quoral.v1.Users/RemoveUser" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveUserSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::RemoveUserRequest> for RemoveUserSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::RemoveUserRequest>
+                    for RemoveUserSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveUserRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::remove_user(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::remove_user(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4520,12 +5165,21 @@ pub mod users_server {
                 "/quoral.v1.Users/GrantRights" => {
                     #[allow(non_camel_case_types)]
                     struct GrantRightsSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::RightsRequest> for GrantRightsSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::RightsRequest>
+                    for GrantRightsSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RightsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RightsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::grant_rights(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::grant_rights(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4554,12 +5208,21 @@ pub mod users_server {
                 "/quoral.v1.Users/RevokeRights" => {
                     #[allow(non_camel_case_types)]
                     struct RevokeRightsSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::RightsRequest> for RevokeRightsSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::RightsRequest>
+                    for RevokeRightsSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RightsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RightsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::revoke_rights(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::revoke_rights(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4588,12 +5251,21 @@ pub mod users_server {
                 "/quoral.v1.Users/AddToken" => {
                     #[allow(non_camel_case_types)]
                     struct AddTokenSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::AddTokenRequest> for AddTokenSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::AddTokenRequest>
+                    for AddTokenSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AddTokenRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddTokenRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::add_token(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::add_token(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4622,15 +5294,21 @@ pub mod users_server {
                 "/quoral.v1.Users/RevokeToken" => {
                     #[allow(non_camel_case_types)]
                     struct RevokeTokenSvc<T: Users>(pub Arc<T>);
-                    impl<T: Users> tonic::server::UnaryService<super::RevokeTokenRequest> for RevokeTokenSvc<T> {
+                    impl<T: Users> tonic::server::UnaryService<super::RevokeTokenRequest>
+                    for RevokeTokenSvc<T> {
                         type Response = super::UserChanged;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RevokeTokenRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Users>::revoke_token(&inner, request).await };
+                            let fut = async move {
+                                <T as Users>::revoke_token(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4656,13 +5334,25 @@ pub mod users_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4966,9 +5656,15 @@ impl CatchUpState {
 }
 /// Generated client implementations.
 pub mod feed_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Tells programs what has changed in a keyspace, and serves backups. Any node answers.
     #[derive(Debug, Clone)]
     pub struct FeedClient<T> {
@@ -5000,18 +5696,22 @@ pub mod feed_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> FeedClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FeedClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             FeedClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5056,12 +5756,18 @@ pub mod feed_client {
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::WatchResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Feed/Watch");
             let mut req = request.into_request();
@@ -5077,7 +5783,11 @@ pub mod feed_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Feed/Import");
             let mut req = request.into_request();
@@ -5089,15 +5799,25 @@ pub mod feed_client {
         pub async fn confirm_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfirmBackupResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Feed/ConfirmBackup");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Feed/ConfirmBackup",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Feed", "ConfirmBackup"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Feed", "ConfirmBackup"));
             self.inner.unary(req, path, codec).await
         }
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
@@ -5106,11 +5826,18 @@ pub mod feed_client {
         pub async fn catch_up(
             &mut self,
             request: impl tonic::IntoRequest<super::CatchUpRequest>,
-        ) -> std::result::Result<tonic::Response<super::CatchUpResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::CatchUpResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Feed/CatchUp");
             let mut req = request.into_request();
@@ -5122,7 +5849,13 @@ pub mod feed_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod feed_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FeedServer.
     #[async_trait]
@@ -5130,7 +5863,8 @@ pub mod feed_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Streams the changes of a keyspace, or of one partition key. It needs the same rights as a scan.
         ///
@@ -5154,7 +5888,10 @@ pub mod feed_server {
         async fn confirm_backup(
             &self,
             request: tonic::Request<super::ConfirmBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfirmBackupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBackupResponse>,
+            tonic::Status,
+        >;
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
         /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
         /// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
@@ -5185,7 +5922,10 @@ pub mod feed_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5229,7 +5969,10 @@ pub mod feed_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5237,13 +5980,24 @@ pub mod feed_server {
                 "/quoral.v1.Feed/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: Feed>(pub Arc<T>);
-                    impl<T: Feed> tonic::server::ServerStreamingService<super::WatchRequest> for WatchSvc<T> {
+                    impl<
+                        T: Feed,
+                    > tonic::server::ServerStreamingService<super::WatchRequest>
+                    for WatchSvc<T> {
                         type Response = super::WatchResponse;
                         type ResponseStream = T::WatchStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WatchRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Feed>::watch(&inner, request).await };
+                            let fut = async move {
+                                <T as Feed>::watch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5272,12 +6026,21 @@ pub mod feed_server {
                 "/quoral.v1.Feed/Import" => {
                     #[allow(non_camel_case_types)]
                     struct ImportSvc<T: Feed>(pub Arc<T>);
-                    impl<T: Feed> tonic::server::UnaryService<super::ImportRequest> for ImportSvc<T> {
+                    impl<T: Feed> tonic::server::UnaryService<super::ImportRequest>
+                    for ImportSvc<T> {
                         type Response = super::ImportResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ImportRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Feed>::import(&inner, request).await };
+                            let fut = async move {
+                                <T as Feed>::import(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5306,15 +6069,23 @@ pub mod feed_server {
                 "/quoral.v1.Feed/ConfirmBackup" => {
                     #[allow(non_camel_case_types)]
                     struct ConfirmBackupSvc<T: Feed>(pub Arc<T>);
-                    impl<T: Feed> tonic::server::UnaryService<super::ConfirmBackupRequest> for ConfirmBackupSvc<T> {
+                    impl<
+                        T: Feed,
+                    > tonic::server::UnaryService<super::ConfirmBackupRequest>
+                    for ConfirmBackupSvc<T> {
                         type Response = super::ConfirmBackupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ConfirmBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Feed>::confirm_backup(&inner, request).await };
+                            let fut = async move {
+                                <T as Feed>::confirm_backup(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5343,12 +6114,21 @@ pub mod feed_server {
                 "/quoral.v1.Feed/CatchUp" => {
                     #[allow(non_camel_case_types)]
                     struct CatchUpSvc<T: Feed>(pub Arc<T>);
-                    impl<T: Feed> tonic::server::UnaryService<super::CatchUpRequest> for CatchUpSvc<T> {
+                    impl<T: Feed> tonic::server::UnaryService<super::CatchUpRequest>
+                    for CatchUpSvc<T> {
                         type Response = super::CatchUpResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::CatchUpRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CatchUpRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Feed>::catch_up(&inner, request).await };
+                            let fut = async move {
+                                <T as Feed>::catch_up(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5374,13 +6154,25 @@ pub mod feed_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5404,9 +6196,15 @@ pub mod feed_server {
 }
 /// Generated client implementations.
 pub mod sites_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
     /// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
     #[derive(Debug, Clone)]
@@ -5439,18 +6237,22 @@ pub mod sites_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> SitesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SitesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SitesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5489,15 +6291,25 @@ pub mod sites_client {
         pub async fn change_sites(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeSitesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeSitesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSitesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Sites/ChangeSites");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ChangeSites",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Sites", "ChangeSites"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ChangeSites"));
             self.inner.unary(req, path, codec).await
         }
         /// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
@@ -5509,26 +6321,43 @@ pub mod sites_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Sites/ImportFromSite");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ImportFromSite",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Sites", "ImportFromSite"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ImportFromSite"));
             self.inner.unary(req, path, codec).await
         }
         /// Tells all nodes how far a mirror is. A wrong `sent_ms` lets deleted keys come back.
         pub async fn confirm_site(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmSiteRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfirmSiteResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmSiteResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Sites/ConfirmSite");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Sites/ConfirmSite",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Sites", "ConfirmSite"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Sites", "ConfirmSite"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -5536,7 +6365,13 @@ pub mod sites_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod sites_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SitesServer.
     #[async_trait]
@@ -5545,7 +6380,10 @@ pub mod sites_server {
         async fn change_sites(
             &self,
             request: tonic::Request<super::ChangeSitesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeSitesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSitesResponse>,
+            tonic::Status,
+        >;
         /// Like `Feed.Import`, for an open keyspace. It returns INVALID_ARGUMENT unless the link is listed, and UNAVAILABLE if the
         /// records are too old. This call and the next need the rights `monitor`, and `read` and `write` for the whole keyspace.
         async fn import_from_site(
@@ -5556,7 +6394,10 @@ pub mod sites_server {
         async fn confirm_site(
             &self,
             request: tonic::Request<super::ConfirmSiteRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfirmSiteResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmSiteResponse>,
+            tonic::Status,
+        >;
     }
     /// Links a keyspace with its copy in another cluster, and serves the mirror between them. `Cluster.Status` lists the sites. Use
     /// `quoral site` and `quoral mirror`, which check what no single cluster can. Any node answers.
@@ -5581,7 +6422,10 @@ pub mod sites_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5625,7 +6469,10 @@ pub mod sites_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5633,15 +6480,21 @@ pub mod sites_server {
                 "/quoral.v1.Sites/ChangeSites" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeSitesSvc<T: Sites>(pub Arc<T>);
-                    impl<T: Sites> tonic::server::UnaryService<super::ChangeSitesRequest> for ChangeSitesSvc<T> {
+                    impl<T: Sites> tonic::server::UnaryService<super::ChangeSitesRequest>
+                    for ChangeSitesSvc<T> {
                         type Response = super::ChangeSitesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ChangeSitesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Sites>::change_sites(&inner, request).await };
+                            let fut = async move {
+                                <T as Sites>::change_sites(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5670,15 +6523,23 @@ pub mod sites_server {
                 "/quoral.v1.Sites/ImportFromSite" => {
                     #[allow(non_camel_case_types)]
                     struct ImportFromSiteSvc<T: Sites>(pub Arc<T>);
-                    impl<T: Sites> tonic::server::UnaryService<super::ImportFromSiteRequest> for ImportFromSiteSvc<T> {
+                    impl<
+                        T: Sites,
+                    > tonic::server::UnaryService<super::ImportFromSiteRequest>
+                    for ImportFromSiteSvc<T> {
                         type Response = super::ImportResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ImportFromSiteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Sites>::import_from_site(&inner, request).await };
+                            let fut = async move {
+                                <T as Sites>::import_from_site(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5707,15 +6568,21 @@ pub mod sites_server {
                 "/quoral.v1.Sites/ConfirmSite" => {
                     #[allow(non_camel_case_types)]
                     struct ConfirmSiteSvc<T: Sites>(pub Arc<T>);
-                    impl<T: Sites> tonic::server::UnaryService<super::ConfirmSiteRequest> for ConfirmSiteSvc<T> {
+                    impl<T: Sites> tonic::server::UnaryService<super::ConfirmSiteRequest>
+                    for ConfirmSiteSvc<T> {
                         type Response = super::ConfirmSiteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ConfirmSiteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Sites>::confirm_site(&inner, request).await };
+                            let fut = async move {
+                                <T as Sites>::confirm_site(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5741,13 +6608,25 @@ pub mod sites_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5909,9 +6788,15 @@ pub struct DropIndexResponse {
 }
 /// Generated client implementations.
 pub mod indexes_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Finds keys by a field of their JSON values, the term. Any node answers. An empty keyspace means "default".
     #[derive(Debug, Clone)]
     pub struct IndexesClient<T> {
@@ -5943,18 +6828,22 @@ pub mod indexes_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> IndexesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> IndexesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             IndexesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6000,7 +6889,11 @@ pub mod indexes_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
             let path = http::uri::PathAndQuery::from_static("/quoral.v1.Indexes/Query");
             let mut req = request.into_request();
@@ -6012,45 +6905,75 @@ pub mod indexes_client {
         pub async fn create_index(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateIndexResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::CreateIndexResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Indexes/CreateIndex");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Indexes/CreateIndex",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Indexes", "CreateIndex"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Indexes", "CreateIndex"));
             self.inner.unary(req, path, codec).await
         }
         /// It needs any right on the keyspace.
         pub async fn list_indexes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListIndexesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListIndexesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListIndexesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Indexes/ListIndexes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Indexes/ListIndexes",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Indexes", "ListIndexes"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Indexes", "ListIndexes"));
             self.inner.unary(req, path, codec).await
         }
         /// It needs the right `admin`.
         pub async fn drop_index(
             &mut self,
             request: impl tonic::IntoRequest<super::DropIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropIndexResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::DropIndexResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Indexes/DropIndex");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Indexes/DropIndex",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Indexes", "DropIndex"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Indexes", "DropIndex"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -6058,7 +6981,13 @@ pub mod indexes_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod indexes_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with IndexesServer.
     #[async_trait]
@@ -6076,17 +7005,26 @@ pub mod indexes_server {
         async fn create_index(
             &self,
             request: tonic::Request<super::CreateIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateIndexResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateIndexResponse>,
+            tonic::Status,
+        >;
         /// It needs any right on the keyspace.
         async fn list_indexes(
             &self,
             request: tonic::Request<super::ListIndexesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListIndexesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListIndexesResponse>,
+            tonic::Status,
+        >;
         /// It needs the right `admin`.
         async fn drop_index(
             &self,
             request: tonic::Request<super::DropIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropIndexResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DropIndexResponse>,
+            tonic::Status,
+        >;
     }
     /// Finds keys by a field of their JSON values, the term. Any node answers. An empty keyspace means "default".
     #[derive(Debug)]
@@ -6110,7 +7048,10 @@ pub mod indexes_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6154,7 +7095,10 @@ pub mod indexes_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6162,12 +7106,21 @@ pub mod indexes_server {
                 "/quoral.v1.Indexes/Query" => {
                     #[allow(non_camel_case_types)]
                     struct QuerySvc<T: Indexes>(pub Arc<T>);
-                    impl<T: Indexes> tonic::server::UnaryService<super::QueryRequest> for QuerySvc<T> {
+                    impl<T: Indexes> tonic::server::UnaryService<super::QueryRequest>
+                    for QuerySvc<T> {
                         type Response = super::QueryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::QueryRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::QueryRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Indexes>::query(&inner, request).await };
+                            let fut = async move {
+                                <T as Indexes>::query(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6196,15 +7149,23 @@ pub mod indexes_server {
                 "/quoral.v1.Indexes/CreateIndex" => {
                     #[allow(non_camel_case_types)]
                     struct CreateIndexSvc<T: Indexes>(pub Arc<T>);
-                    impl<T: Indexes> tonic::server::UnaryService<super::CreateIndexRequest> for CreateIndexSvc<T> {
+                    impl<
+                        T: Indexes,
+                    > tonic::server::UnaryService<super::CreateIndexRequest>
+                    for CreateIndexSvc<T> {
                         type Response = super::CreateIndexResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateIndexRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Indexes>::create_index(&inner, request).await };
+                            let fut = async move {
+                                <T as Indexes>::create_index(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6233,15 +7194,23 @@ pub mod indexes_server {
                 "/quoral.v1.Indexes/ListIndexes" => {
                     #[allow(non_camel_case_types)]
                     struct ListIndexesSvc<T: Indexes>(pub Arc<T>);
-                    impl<T: Indexes> tonic::server::UnaryService<super::ListIndexesRequest> for ListIndexesSvc<T> {
+                    impl<
+                        T: Indexes,
+                    > tonic::server::UnaryService<super::ListIndexesRequest>
+                    for ListIndexesSvc<T> {
                         type Response = super::ListIndexesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListIndexesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Indexes>::list_indexes(&inner, request).await };
+                            let fut = async move {
+                                <T as Indexes>::list_indexes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6270,12 +7239,21 @@ pub mod indexes_server {
                 "/quoral.v1.Indexes/DropIndex" => {
                     #[allow(non_camel_case_types)]
                     struct DropIndexSvc<T: Indexes>(pub Arc<T>);
-                    impl<T: Indexes> tonic::server::UnaryService<super::DropIndexRequest> for DropIndexSvc<T> {
+                    impl<T: Indexes> tonic::server::UnaryService<super::DropIndexRequest>
+                    for DropIndexSvc<T> {
                         type Response = super::DropIndexResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::DropIndexRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DropIndexRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Indexes>::drop_index(&inner, request).await };
+                            let fut = async move {
+                                <T as Indexes>::drop_index(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6301,13 +7279,25 @@ pub mod indexes_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6602,9 +7592,15 @@ impl HistoryOrigin {
 }
 /// Generated client implementations.
 pub mod histories_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Tells each committed change of a `cas` keyspace that has a history, with the old and the new value (docs/history.md). Any node
     /// answers. A history is divided into shards. All changes of a key are in one shard, in their order.
     ///
@@ -6640,18 +7636,22 @@ pub mod histories_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> HistoriesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HistoriesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             HistoriesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6690,75 +7690,125 @@ pub mod histories_client {
         pub async fn seek_history(
             &mut self,
             request: impl tonic::IntoRequest<super::SeekHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryPositions>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/SeekHistory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/SeekHistory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "SeekHistory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "SeekHistory"));
             self.inner.unary(req, path, codec).await
         }
         /// Waits until all writes that were acknowledged before the call can be read. Returns the end of each shard after that.
         pub async fn drain_history(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryPositions>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/DrainHistory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/DrainHistory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "DrainHistory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "DrainHistory"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the next changes of one shard. It does not wait for new ones.
         pub async fn read_history(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadHistoryResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/ReadHistory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/ReadHistory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "ReadHistory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "ReadHistory"));
             self.inner.unary(req, path, codec).await
         }
         /// It needs the right `monitor`.
         pub async fn list_histories(
             &mut self,
             request: impl tonic::IntoRequest<super::ListHistoriesRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoriesStatus>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::HistoriesStatus>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/ListHistories");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/ListHistories",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "ListHistories"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "ListHistories"));
             self.inner.unary(req, path, codec).await
         }
         /// Sets for how long the changes of all histories are kept. It needs the right `admin`.
         pub async fn keep_history(
             &mut self,
             request: impl tonic::IntoRequest<super::KeepHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeepHistoryResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::KeepHistoryResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/KeepHistory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/KeepHistory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "KeepHistory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "KeepHistory"));
             self.inner.unary(req, path, codec).await
         }
         /// Ends histories and deletes their changes now, together with the kept records of dropped keyspaces. It needs the right `admin`.
@@ -6766,15 +7816,25 @@ pub mod histories_client {
         pub async fn discard_history(
             &mut self,
             request: impl tonic::IntoRequest<super::DiscardHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiscardHistoryResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardHistoryResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Histories/DiscardHistory");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Histories/DiscardHistory",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Histories", "DiscardHistory"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Histories", "DiscardHistory"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -6782,7 +7842,13 @@ pub mod histories_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod histories_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HistoriesServer.
     #[async_trait]
@@ -6791,17 +7857,26 @@ pub mod histories_server {
         async fn seek_history(
             &self,
             request: tonic::Request<super::SeekHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryPositions>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        >;
         /// Waits until all writes that were acknowledged before the call can be read. Returns the end of each shard after that.
         async fn drain_history(
             &self,
             request: tonic::Request<super::DrainHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryPositions>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryPositions>,
+            tonic::Status,
+        >;
         /// Returns the next changes of one shard. It does not wait for new ones.
         async fn read_history(
             &self,
             request: tonic::Request<super::ReadHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadHistoryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        >;
         /// It needs the right `monitor`.
         async fn list_histories(
             &self,
@@ -6811,13 +7886,19 @@ pub mod histories_server {
         async fn keep_history(
             &self,
             request: tonic::Request<super::KeepHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeepHistoryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::KeepHistoryResponse>,
+            tonic::Status,
+        >;
         /// Ends histories and deletes their changes now, together with the kept records of dropped keyspaces. It needs the right `admin`.
         /// It returns INVALID_ARGUMENT if there is no such history, or if a restore needs one and `end_restores` is not set.
         async fn discard_history(
             &self,
             request: tonic::Request<super::DiscardHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiscardHistoryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardHistoryResponse>,
+            tonic::Status,
+        >;
     }
     /// Tells each committed change of a `cas` keyspace that has a history, with the old and the new value (docs/history.md). Any node
     /// answers. A history is divided into shards. All changes of a key are in one shard, in their order.
@@ -6845,7 +7926,10 @@ pub mod histories_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6889,7 +7973,10 @@ pub mod histories_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6897,15 +7984,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/SeekHistory" => {
                     #[allow(non_camel_case_types)]
                     struct SeekHistorySvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::SeekHistoryRequest> for SeekHistorySvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::SeekHistoryRequest>
+                    for SeekHistorySvc<T> {
                         type Response = super::HistoryPositions;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SeekHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::seek_history(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::seek_history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6934,15 +8029,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/DrainHistory" => {
                     #[allow(non_camel_case_types)]
                     struct DrainHistorySvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::DrainHistoryRequest> for DrainHistorySvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::DrainHistoryRequest>
+                    for DrainHistorySvc<T> {
                         type Response = super::HistoryPositions;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DrainHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::drain_history(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::drain_history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6971,15 +8074,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/ReadHistory" => {
                     #[allow(non_camel_case_types)]
                     struct ReadHistorySvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::ReadHistoryRequest> for ReadHistorySvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::ReadHistoryRequest>
+                    for ReadHistorySvc<T> {
                         type Response = super::ReadHistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::read_history(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::read_history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7008,15 +8119,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/ListHistories" => {
                     #[allow(non_camel_case_types)]
                     struct ListHistoriesSvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::ListHistoriesRequest> for ListHistoriesSvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::ListHistoriesRequest>
+                    for ListHistoriesSvc<T> {
                         type Response = super::HistoriesStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListHistoriesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::list_histories(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::list_histories(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7045,15 +8164,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/KeepHistory" => {
                     #[allow(non_camel_case_types)]
                     struct KeepHistorySvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::KeepHistoryRequest> for KeepHistorySvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::KeepHistoryRequest>
+                    for KeepHistorySvc<T> {
                         type Response = super::KeepHistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::KeepHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::keep_history(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::keep_history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7082,15 +8209,23 @@ pub mod histories_server {
                 "/quoral.v1.Histories/DiscardHistory" => {
                     #[allow(non_camel_case_types)]
                     struct DiscardHistorySvc<T: Histories>(pub Arc<T>);
-                    impl<T: Histories> tonic::server::UnaryService<super::DiscardHistoryRequest> for DiscardHistorySvc<T> {
+                    impl<
+                        T: Histories,
+                    > tonic::server::UnaryService<super::DiscardHistoryRequest>
+                    for DiscardHistorySvc<T> {
                         type Response = super::DiscardHistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiscardHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Histories>::discard_history(&inner, request).await };
+                            let fut = async move {
+                                <T as Histories>::discard_history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7116,13 +8251,25 @@ pub mod histories_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7146,9 +8293,15 @@ pub mod histories_server {
 }
 /// Generated client implementations.
 pub mod restores_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Restores keyspaces from their histories. Any node answers.
     #[derive(Debug, Clone)]
     pub struct RestoresClient<T> {
@@ -7180,18 +8333,22 @@ pub mod restores_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> RestoresClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RestoresClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RestoresClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7232,30 +8389,50 @@ pub mod restores_client {
         pub async fn begin_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::BeginRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::BeginRestoreResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::BeginRestoreResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Restores/BeginRestore");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Restores/BeginRestore",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Restores", "BeginRestore"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Restores", "BeginRestore"));
             self.inner.unary(req, path, codec).await
         }
         /// The restores whose targets are still closed. It needs the right `monitor`.
         pub async fn list_restores(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRestoresRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListRestoresResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListRestoresResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/quoral.v1.Restores/ListRestores");
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoral.v1.Restores/ListRestores",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Restores", "ListRestores"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoral.v1.Restores", "ListRestores"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7263,7 +8440,13 @@ pub mod restores_client {
 /// Generated server implementations.
 #[cfg(feature = "server")]
 pub mod restores_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RestoresServer.
     #[async_trait]
@@ -7274,12 +8457,18 @@ pub mod restores_server {
         async fn begin_restore(
             &self,
             request: tonic::Request<super::BeginRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::BeginRestoreResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BeginRestoreResponse>,
+            tonic::Status,
+        >;
         /// The restores whose targets are still closed. It needs the right `monitor`.
         async fn list_restores(
             &self,
             request: tonic::Request<super::ListRestoresRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListRestoresResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListRestoresResponse>,
+            tonic::Status,
+        >;
     }
     /// Restores keyspaces from their histories. Any node answers.
     #[derive(Debug)]
@@ -7303,7 +8492,10 @@ pub mod restores_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7347,7 +8539,10 @@ pub mod restores_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -7355,15 +8550,23 @@ pub mod restores_server {
                 "/quoral.v1.Restores/BeginRestore" => {
                     #[allow(non_camel_case_types)]
                     struct BeginRestoreSvc<T: Restores>(pub Arc<T>);
-                    impl<T: Restores> tonic::server::UnaryService<super::BeginRestoreRequest> for BeginRestoreSvc<T> {
+                    impl<
+                        T: Restores,
+                    > tonic::server::UnaryService<super::BeginRestoreRequest>
+                    for BeginRestoreSvc<T> {
                         type Response = super::BeginRestoreResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BeginRestoreRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Restores>::begin_restore(&inner, request).await };
+                            let fut = async move {
+                                <T as Restores>::begin_restore(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7392,15 +8595,23 @@ pub mod restores_server {
                 "/quoral.v1.Restores/ListRestores" => {
                     #[allow(non_camel_case_types)]
                     struct ListRestoresSvc<T: Restores>(pub Arc<T>);
-                    impl<T: Restores> tonic::server::UnaryService<super::ListRestoresRequest> for ListRestoresSvc<T> {
+                    impl<
+                        T: Restores,
+                    > tonic::server::UnaryService<super::ListRestoresRequest>
+                    for ListRestoresSvc<T> {
                         type Response = super::ListRestoresResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListRestoresRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Restores>::list_restores(&inner, request).await };
+                            let fut = async move {
+                                <T as Restores>::list_restores(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7426,13 +8637,25 @@ pub mod restores_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

@@ -1098,7 +1098,10 @@ type PlanResponse struct {
 	// have to share a zone. They can be committed all the same.
 	Warnings []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Not set if a commit would copy no data, or if it is not known how much.
-	Estimate      *Estimate `protobuf:"bytes,8,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	Estimate *Estimate `protobuf:"bytes,8,opt,name=estimate,proto3" json:"estimate,omitempty"`
+	// The names of the leaving nodes that may take acknowledged writes along: they keep only copies, or do not answer while a
+	// keyspace is sloppy.
+	MayLoseWrites []string `protobuf:"bytes,9,rep,name=may_lose_writes,json=mayLoseWrites,proto3" json:"may_lose_writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1185,6 +1188,13 @@ func (x *PlanResponse) GetWarnings() []string {
 func (x *PlanResponse) GetEstimate() *Estimate {
 	if x != nil {
 		return x.Estimate
+	}
+	return nil
+}
+
+func (x *PlanResponse) GetMayLoseWrites() []string {
+	if x != nil {
+		return x.MayLoseWrites
 	}
 	return nil
 }
@@ -2706,9 +2716,11 @@ type HistoriesStatus struct {
 	// The oldest first. One that was switched off stays here until its changes are dropped.
 	Histories []*HistoryInfo `protobuf:"bytes,3,rep,name=histories,proto3" json:"histories,omitempty"`
 	// The names of the keyspaces that the nodes fill from a history now.
-	Restoring     []string `protobuf:"bytes,4,rep,name=restoring,proto3" json:"restoring,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restoring []string `protobuf:"bytes,4,rep,name=restoring,proto3" json:"restoring,omitempty"`
+	// Those among them whose restore can never end.
+	FailedRestores []*FailedRestore `protobuf:"bytes,5,rep,name=failed_restores,json=failedRestores,proto3" json:"failed_restores,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HistoriesStatus) Reset() {
@@ -2769,6 +2781,65 @@ func (x *HistoriesStatus) GetRestoring() []string {
 	return nil
 }
 
+func (x *HistoriesStatus) GetFailedRestores() []*FailedRestore {
+	if x != nil {
+		return x.FailedRestores
+	}
+	return nil
+}
+
+type FailedRestore struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedRestore) Reset() {
+	*x = FailedRestore{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedRestore) ProtoMessage() {}
+
+func (x *FailedRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedRestore.ProtoReflect.Descriptor instead.
+func (*FailedRestore) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *FailedRestore) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *FailedRestore) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // The history of one keyspace, from switching on to switching off. Times are milliseconds since 1970.
 type HistoryInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2783,20 +2854,24 @@ type HistoryInfo struct {
 	// What it is kept for: history (the setting of the keyspace), stream or recovery (those of a DynamoDB table).
 	Uses      []string `protobuf:"bytes,6,rep,name=uses,proto3" json:"uses,omitempty"`
 	CreatedMs uint64   `protobuf:"varint,7,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
-	// The earliest stamp that can be restored, and its time. They are set only while the history is open.
+	// The earliest stamp that can be restored, and its time. They are set only while the history is open, or `dropped_ms` is set.
 	EarliestStamp *uint64 `protobuf:"varint,8,opt,name=earliest_stamp,json=earliestStamp,proto3,oneof" json:"earliest_stamp,omitempty"`
 	EarliestMs    *uint64 `protobuf:"varint,9,opt,name=earliest_ms,json=earliestMs,proto3,oneof" json:"earliest_ms,omitempty"`
 	// The age of the oldest change that can't be read yet. It is 0 below about two seconds.
 	LagMs uint64 `protobuf:"varint,10,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
 	// The names of the nodes for which the enabling waits.
-	WaitsFor      []string `protobuf:"bytes,11,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	WaitsFor []string `protobuf:"bytes,11,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// When the keyspace was dropped. It is set only while its records are kept, so that it can still be restored.
+	DroppedMs *uint64 `protobuf:"varint,12,opt,name=dropped_ms,json=droppedMs,proto3,oneof" json:"dropped_ms,omitempty"`
+	// Empty unless the history was discarded. Then it is erasing or erased.
+	Discard       string `protobuf:"bytes,13,opt,name=discard,proto3" json:"discard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryInfo) Reset() {
 	*x = HistoryInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +2883,7 @@ func (x *HistoryInfo) String() string {
 func (*HistoryInfo) ProtoMessage() {}
 
 func (x *HistoryInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[33]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +2896,7 @@ func (x *HistoryInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryInfo.ProtoReflect.Descriptor instead.
 func (*HistoryInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HistoryInfo) GetLog() uint64 {
@@ -2901,6 +2976,20 @@ func (x *HistoryInfo) GetWaitsFor() []string {
 	return nil
 }
 
+func (x *HistoryInfo) GetDroppedMs() uint64 {
+	if x != nil && x.DroppedMs != nil {
+		return *x.DroppedMs
+	}
+	return 0
+}
+
+func (x *HistoryInfo) GetDiscard() string {
+	if x != nil {
+		return x.Discard
+	}
+	return ""
+}
+
 // Times are milliseconds since 1970.
 type SiteStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -2921,7 +3010,7 @@ type SiteStatus struct {
 
 func (x *SiteStatus) Reset() {
 	*x = SiteStatus{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3022,7 @@ func (x *SiteStatus) String() string {
 func (*SiteStatus) ProtoMessage() {}
 
 func (x *SiteStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[34]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3035,7 @@ func (x *SiteStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SiteStatus.ProtoReflect.Descriptor instead.
 func (*SiteStatus) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SiteStatus) GetKeyspace() string {
@@ -3021,7 +3110,7 @@ type UnbuiltIndex struct {
 
 func (x *UnbuiltIndex) Reset() {
 	*x = UnbuiltIndex{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3033,7 +3122,7 @@ func (x *UnbuiltIndex) String() string {
 func (*UnbuiltIndex) ProtoMessage() {}
 
 func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[35]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3046,7 +3135,7 @@ func (x *UnbuiltIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnbuiltIndex.ProtoReflect.Descriptor instead.
 func (*UnbuiltIndex) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UnbuiltIndex) GetKeyspace() string {
@@ -3095,7 +3184,7 @@ type LastBackup struct {
 
 func (x *LastBackup) Reset() {
 	*x = LastBackup{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3107,7 +3196,7 @@ func (x *LastBackup) String() string {
 func (*LastBackup) ProtoMessage() {}
 
 func (x *LastBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[36]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3120,7 +3209,7 @@ func (x *LastBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastBackup.ProtoReflect.Descriptor instead.
 func (*LastBackup) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LastBackup) GetKeyspace() string {
@@ -3145,7 +3234,7 @@ type LayoutRequest struct {
 
 func (x *LayoutRequest) Reset() {
 	*x = LayoutRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3157,7 +3246,7 @@ func (x *LayoutRequest) String() string {
 func (*LayoutRequest) ProtoMessage() {}
 
 func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[37]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3170,7 +3259,7 @@ func (x *LayoutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutRequest.ProtoReflect.Descriptor instead.
 func (*LayoutRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 type LayoutMember struct {
@@ -3186,7 +3275,7 @@ type LayoutMember struct {
 
 func (x *LayoutMember) Reset() {
 	*x = LayoutMember{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3198,7 +3287,7 @@ func (x *LayoutMember) String() string {
 func (*LayoutMember) ProtoMessage() {}
 
 func (x *LayoutMember) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[38]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3211,7 +3300,7 @@ func (x *LayoutMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutMember.ProtoReflect.Descriptor instead.
 func (*LayoutMember) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LayoutMember) GetNodeId() string {
@@ -3259,7 +3348,7 @@ type PartitionOwners struct {
 
 func (x *PartitionOwners) Reset() {
 	*x = PartitionOwners{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3360,7 @@ func (x *PartitionOwners) String() string {
 func (*PartitionOwners) ProtoMessage() {}
 
 func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[39]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3373,7 @@ func (x *PartitionOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionOwners.ProtoReflect.Descriptor instead.
 func (*PartitionOwners) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PartitionOwners) GetOwners() []string {
@@ -3308,7 +3397,7 @@ type LayoutResponse struct {
 
 func (x *LayoutResponse) Reset() {
 	*x = LayoutResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3320,7 +3409,7 @@ func (x *LayoutResponse) String() string {
 func (*LayoutResponse) ProtoMessage() {}
 
 func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[40]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3333,7 +3422,7 @@ func (x *LayoutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LayoutResponse.ProtoReflect.Descriptor instead.
 func (*LayoutResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LayoutResponse) GetClusterId() string {
@@ -3400,7 +3489,7 @@ type KeyspaceInfo struct {
 
 func (x *KeyspaceInfo) Reset() {
 	*x = KeyspaceInfo{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3412,7 +3501,7 @@ func (x *KeyspaceInfo) String() string {
 func (*KeyspaceInfo) ProtoMessage() {}
 
 func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[41]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3425,7 +3514,7 @@ func (x *KeyspaceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyspaceInfo.ProtoReflect.Descriptor instead.
 func (*KeyspaceInfo) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *KeyspaceInfo) GetId() uint32 {
@@ -3547,7 +3636,7 @@ type CreateKeyspaceRequest struct {
 
 func (x *CreateKeyspaceRequest) Reset() {
 	*x = CreateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3648,7 @@ func (x *CreateKeyspaceRequest) String() string {
 func (*CreateKeyspaceRequest) ProtoMessage() {}
 
 func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[42]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3661,7 @@ func (x *CreateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CreateKeyspaceRequest) GetName() string {
@@ -3669,7 +3758,7 @@ type CreateKeyspaceResponse struct {
 
 func (x *CreateKeyspaceResponse) Reset() {
 	*x = CreateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3681,7 +3770,7 @@ func (x *CreateKeyspaceResponse) String() string {
 func (*CreateKeyspaceResponse) ProtoMessage() {}
 
 func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[43]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3694,7 +3783,7 @@ func (x *CreateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*CreateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3736,7 +3825,7 @@ type UpdateKeyspaceRequest struct {
 
 func (x *UpdateKeyspaceRequest) Reset() {
 	*x = UpdateKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3837,7 @@ func (x *UpdateKeyspaceRequest) String() string {
 func (*UpdateKeyspaceRequest) ProtoMessage() {}
 
 func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[44]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3850,7 @@ func (x *UpdateKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateKeyspaceRequest) GetName() string {
@@ -3851,7 +3940,7 @@ type UpdateKeyspaceResponse struct {
 
 func (x *UpdateKeyspaceResponse) Reset() {
 	*x = UpdateKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3863,7 +3952,7 @@ func (x *UpdateKeyspaceResponse) String() string {
 func (*UpdateKeyspaceResponse) ProtoMessage() {}
 
 func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[45]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3876,7 +3965,7 @@ func (x *UpdateKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -3904,7 +3993,7 @@ type DropKeyspaceRequest struct {
 
 func (x *DropKeyspaceRequest) Reset() {
 	*x = DropKeyspaceRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3916,7 +4005,7 @@ func (x *DropKeyspaceRequest) String() string {
 func (*DropKeyspaceRequest) ProtoMessage() {}
 
 func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[46]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,7 +4018,7 @@ func (x *DropKeyspaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceRequest.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DropKeyspaceRequest) GetName() string {
@@ -3957,7 +4046,7 @@ type DropKeyspaceResponse struct {
 
 func (x *DropKeyspaceResponse) Reset() {
 	*x = DropKeyspaceResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3969,7 +4058,7 @@ func (x *DropKeyspaceResponse) String() string {
 func (*DropKeyspaceResponse) ProtoMessage() {}
 
 func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[47]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3982,7 +4071,7 @@ func (x *DropKeyspaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropKeyspaceResponse.ProtoReflect.Descriptor instead.
 func (*DropKeyspaceResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DropKeyspaceResponse) GetKeyspace() *KeyspaceInfo {
@@ -4007,7 +4096,7 @@ type ListKeyspacesRequest struct {
 
 func (x *ListKeyspacesRequest) Reset() {
 	*x = ListKeyspacesRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4108,7 @@ func (x *ListKeyspacesRequest) String() string {
 func (*ListKeyspacesRequest) ProtoMessage() {}
 
 func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[48]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4121,7 @@ func (x *ListKeyspacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesRequest.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 type ListKeyspacesResponse struct {
@@ -4045,7 +4134,7 @@ type ListKeyspacesResponse struct {
 
 func (x *ListKeyspacesResponse) Reset() {
 	*x = ListKeyspacesResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4146,7 @@ func (x *ListKeyspacesResponse) String() string {
 func (*ListKeyspacesResponse) ProtoMessage() {}
 
 func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[49]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4159,7 @@ func (x *ListKeyspacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeyspacesResponse.ProtoReflect.Descriptor instead.
 func (*ListKeyspacesResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListKeyspacesResponse) GetKeyspaces() []*KeyspaceInfo {
@@ -4098,7 +4187,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +4199,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[50]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +4212,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ExplainRequest) GetKeyspace() string {
@@ -4164,7 +4253,7 @@ type ReplicaView struct {
 
 func (x *ReplicaView) Reset() {
 	*x = ReplicaView{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4265,7 @@ func (x *ReplicaView) String() string {
 func (*ReplicaView) ProtoMessage() {}
 
 func (x *ReplicaView) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[51]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4278,7 @@ func (x *ReplicaView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaView.ProtoReflect.Descriptor instead.
 func (*ReplicaView) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReplicaView) GetNodeId() string {
@@ -4248,7 +4337,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4349,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[52]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4362,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ExplainResponse) GetKeyspace() string {
@@ -4319,7 +4408,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4420,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[53]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4433,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 // The hints that one node (the holder) keeps for another one (the target).
@@ -4378,7 +4467,7 @@ type HintLog struct {
 
 func (x *HintLog) Reset() {
 	*x = HintLog{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4390,7 +4479,7 @@ func (x *HintLog) String() string {
 func (*HintLog) ProtoMessage() {}
 
 func (x *HintLog) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[54]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4403,7 +4492,7 @@ func (x *HintLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintLog.ProtoReflect.Descriptor instead.
 func (*HintLog) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HintLog) GetHolder() string {
@@ -4523,7 +4612,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4624,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[55]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +4637,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HintsResponse) GetLogs() []*HintLog {
@@ -4584,7 +4673,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4596,7 +4685,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[56]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4609,7 +4698,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *WorkersRequest) GetNode() string {
@@ -4654,7 +4743,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4666,7 +4755,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[57]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4679,7 +4768,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Worker) GetWork() string {
@@ -4765,7 +4854,7 @@ type NodeWorkers struct {
 
 func (x *NodeWorkers) Reset() {
 	*x = NodeWorkers{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +4866,7 @@ func (x *NodeWorkers) String() string {
 func (*NodeWorkers) ProtoMessage() {}
 
 func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[58]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +4879,7 @@ func (x *NodeWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWorkers.ProtoReflect.Descriptor instead.
 func (*NodeWorkers) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NodeWorkers) GetNodeId() string {
@@ -4830,7 +4919,7 @@ type WorkersResponse struct {
 
 func (x *WorkersResponse) Reset() {
 	*x = WorkersResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4842,7 +4931,7 @@ func (x *WorkersResponse) String() string {
 func (*WorkersResponse) ProtoMessage() {}
 
 func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[59]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4855,7 +4944,7 @@ func (x *WorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersResponse.ProtoReflect.Descriptor instead.
 func (*WorkersResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WorkersResponse) GetNodes() []*NodeWorkers {
@@ -4877,7 +4966,7 @@ type RepairRequest struct {
 
 func (x *RepairRequest) Reset() {
 	*x = RepairRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4978,7 @@ func (x *RepairRequest) String() string {
 func (*RepairRequest) ProtoMessage() {}
 
 func (x *RepairRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[60]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +4991,7 @@ func (x *RepairRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairRequest.ProtoReflect.Descriptor instead.
 func (*RepairRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{60}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RepairRequest) GetKeyspace() string {
@@ -4931,7 +5020,7 @@ type RepairProblem struct {
 
 func (x *RepairProblem) Reset() {
 	*x = RepairProblem{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5032,7 @@ func (x *RepairProblem) String() string {
 func (*RepairProblem) ProtoMessage() {}
 
 func (x *RepairProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[61]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5045,7 @@ func (x *RepairProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairProblem.ProtoReflect.Descriptor instead.
 func (*RepairProblem) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{61}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RepairProblem) GetPeer() string {
@@ -5003,7 +5092,7 @@ type NodeRepair struct {
 
 func (x *NodeRepair) Reset() {
 	*x = NodeRepair{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5104,7 @@ func (x *NodeRepair) String() string {
 func (*NodeRepair) ProtoMessage() {}
 
 func (x *NodeRepair) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[62]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5117,7 @@ func (x *NodeRepair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRepair.ProtoReflect.Descriptor instead.
 func (*NodeRepair) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{62}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *NodeRepair) GetNodeId() string {
@@ -5126,7 +5215,7 @@ type RepairResponse struct {
 
 func (x *RepairResponse) Reset() {
 	*x = RepairResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5227,7 @@ func (x *RepairResponse) String() string {
 func (*RepairResponse) ProtoMessage() {}
 
 func (x *RepairResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[63]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5240,7 @@ func (x *RepairResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairResponse.ProtoReflect.Descriptor instead.
 func (*RepairResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{63}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RepairResponse) GetNodes() []*NodeRepair {
@@ -5176,7 +5265,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5188,7 +5277,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[64]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5201,7 +5290,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{64}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
 // Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
@@ -5220,7 +5309,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5321,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[65]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5334,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TopResponse) GetKeyspaces() []*RequestRate {
@@ -5291,7 +5380,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5392,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[66]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5405,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{66}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -5389,7 +5478,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5490,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5503,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -5535,7 +5624,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +5636,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +5649,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{68}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -5594,7 +5683,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5606,7 +5695,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5619,7 +5708,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{69}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -5714,7 +5803,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\bEstimate\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x04R\aseconds\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12(\n" +
-	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\xd5\x02\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\xfd\x02\n" +
 	"\fPlanResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12/\n" +
@@ -5724,7 +5813,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\v2\x16.quoral.v1.NodesChangeR\x06change\x120\n" +
 	"\twaits_for\x18\x06 \x03(\v2\x13.quoral.v1.ObstacleR\bwaitsFor\x12\x1a\n" +
 	"\bwarnings\x18\a \x03(\tR\bwarnings\x12/\n" +
-	"\bestimate\x18\b \x01(\v2\x13.quoral.v1.EstimateR\bestimate\"\x0f\n" +
+	"\bestimate\x18\b \x01(\v2\x13.quoral.v1.EstimateR\bestimate\x12&\n" +
+	"\x0fmay_lose_writes\x18\t \x03(\tR\rmayLoseWrites\"\x0f\n" +
 	"\rStatusRequest\"i\n" +
 	"\x06Refill\x12\x14\n" +
 	"\x05trees\x18\x01 \x01(\x04R\x05trees\x12\x12\n" +
@@ -5878,12 +5968,16 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\trestoring\x18\x12 \x03(\tR\trestoring\x12@\n" +
 	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\x12+\n" +
 	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\x128\n" +
-	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\"\x98\x01\n" +
+	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\"\xdb\x01\n" +
 	"\x0fHistoriesStatus\x12\x1b\n" +
 	"\twindow_ms\x18\x01 \x01(\x04R\bwindowMs\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x124\n" +
 	"\thistories\x18\x03 \x03(\v2\x16.quoral.v1.HistoryInfoR\thistories\x12\x1c\n" +
-	"\trestoring\x18\x04 \x03(\tR\trestoring\"\xe6\x02\n" +
+	"\trestoring\x18\x04 \x03(\tR\trestoring\x12A\n" +
+	"\x0ffailed_restores\x18\x05 \x03(\v2\x18.quoral.v1.FailedRestoreR\x0efailedRestores\"E\n" +
+	"\rFailedRestore\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\"\xb3\x03\n" +
 	"\vHistoryInfo\x12\x10\n" +
 	"\x03log\x18\x01 \x01(\x04R\x03log\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x1f\n" +
@@ -5899,9 +5993,13 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"earliestMs\x88\x01\x01\x12\x15\n" +
 	"\x06lag_ms\x18\n" +
 	" \x01(\x04R\x05lagMs\x12\x1b\n" +
-	"\twaits_for\x18\v \x03(\tR\bwaitsForB\x11\n" +
+	"\twaits_for\x18\v \x03(\tR\bwaitsFor\x12\"\n" +
+	"\n" +
+	"dropped_ms\x18\f \x01(\x04H\x02R\tdroppedMs\x88\x01\x01\x12\x18\n" +
+	"\adiscard\x18\r \x01(\tR\adiscardB\x11\n" +
 	"\x0f_earliest_stampB\x0e\n" +
-	"\f_earliest_ms\"\xde\x01\n" +
+	"\f_earliest_msB\r\n" +
+	"\v_dropped_ms\"\xde\x01\n" +
 	"\n" +
 	"SiteStatus\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
@@ -6184,7 +6282,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -6219,43 +6317,44 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*KeyspaceService)(nil),        // 30: quoral.v1.KeyspaceService
 	(*StatusResponse)(nil),         // 31: quoral.v1.StatusResponse
 	(*HistoriesStatus)(nil),        // 32: quoral.v1.HistoriesStatus
-	(*HistoryInfo)(nil),            // 33: quoral.v1.HistoryInfo
-	(*SiteStatus)(nil),             // 34: quoral.v1.SiteStatus
-	(*UnbuiltIndex)(nil),           // 35: quoral.v1.UnbuiltIndex
-	(*LastBackup)(nil),             // 36: quoral.v1.LastBackup
-	(*LayoutRequest)(nil),          // 37: quoral.v1.LayoutRequest
-	(*LayoutMember)(nil),           // 38: quoral.v1.LayoutMember
-	(*PartitionOwners)(nil),        // 39: quoral.v1.PartitionOwners
-	(*LayoutResponse)(nil),         // 40: quoral.v1.LayoutResponse
-	(*KeyspaceInfo)(nil),           // 41: quoral.v1.KeyspaceInfo
-	(*CreateKeyspaceRequest)(nil),  // 42: quoral.v1.CreateKeyspaceRequest
-	(*CreateKeyspaceResponse)(nil), // 43: quoral.v1.CreateKeyspaceResponse
-	(*UpdateKeyspaceRequest)(nil),  // 44: quoral.v1.UpdateKeyspaceRequest
-	(*UpdateKeyspaceResponse)(nil), // 45: quoral.v1.UpdateKeyspaceResponse
-	(*DropKeyspaceRequest)(nil),    // 46: quoral.v1.DropKeyspaceRequest
-	(*DropKeyspaceResponse)(nil),   // 47: quoral.v1.DropKeyspaceResponse
-	(*ListKeyspacesRequest)(nil),   // 48: quoral.v1.ListKeyspacesRequest
-	(*ListKeyspacesResponse)(nil),  // 49: quoral.v1.ListKeyspacesResponse
-	(*ExplainRequest)(nil),         // 50: quoral.v1.ExplainRequest
-	(*ReplicaView)(nil),            // 51: quoral.v1.ReplicaView
-	(*ExplainResponse)(nil),        // 52: quoral.v1.ExplainResponse
-	(*HintsRequest)(nil),           // 53: quoral.v1.HintsRequest
-	(*HintLog)(nil),                // 54: quoral.v1.HintLog
-	(*HintsResponse)(nil),          // 55: quoral.v1.HintsResponse
-	(*WorkersRequest)(nil),         // 56: quoral.v1.WorkersRequest
-	(*Worker)(nil),                 // 57: quoral.v1.Worker
-	(*NodeWorkers)(nil),            // 58: quoral.v1.NodeWorkers
-	(*WorkersResponse)(nil),        // 59: quoral.v1.WorkersResponse
-	(*RepairRequest)(nil),          // 60: quoral.v1.RepairRequest
-	(*RepairProblem)(nil),          // 61: quoral.v1.RepairProblem
-	(*NodeRepair)(nil),             // 62: quoral.v1.NodeRepair
-	(*RepairResponse)(nil),         // 63: quoral.v1.RepairResponse
-	(*TopRequest)(nil),             // 64: quoral.v1.TopRequest
-	(*TopResponse)(nil),            // 65: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 66: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 67: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 68: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 69: quoral.v1.MissingNode
+	(*FailedRestore)(nil),          // 33: quoral.v1.FailedRestore
+	(*HistoryInfo)(nil),            // 34: quoral.v1.HistoryInfo
+	(*SiteStatus)(nil),             // 35: quoral.v1.SiteStatus
+	(*UnbuiltIndex)(nil),           // 36: quoral.v1.UnbuiltIndex
+	(*LastBackup)(nil),             // 37: quoral.v1.LastBackup
+	(*LayoutRequest)(nil),          // 38: quoral.v1.LayoutRequest
+	(*LayoutMember)(nil),           // 39: quoral.v1.LayoutMember
+	(*PartitionOwners)(nil),        // 40: quoral.v1.PartitionOwners
+	(*LayoutResponse)(nil),         // 41: quoral.v1.LayoutResponse
+	(*KeyspaceInfo)(nil),           // 42: quoral.v1.KeyspaceInfo
+	(*CreateKeyspaceRequest)(nil),  // 43: quoral.v1.CreateKeyspaceRequest
+	(*CreateKeyspaceResponse)(nil), // 44: quoral.v1.CreateKeyspaceResponse
+	(*UpdateKeyspaceRequest)(nil),  // 45: quoral.v1.UpdateKeyspaceRequest
+	(*UpdateKeyspaceResponse)(nil), // 46: quoral.v1.UpdateKeyspaceResponse
+	(*DropKeyspaceRequest)(nil),    // 47: quoral.v1.DropKeyspaceRequest
+	(*DropKeyspaceResponse)(nil),   // 48: quoral.v1.DropKeyspaceResponse
+	(*ListKeyspacesRequest)(nil),   // 49: quoral.v1.ListKeyspacesRequest
+	(*ListKeyspacesResponse)(nil),  // 50: quoral.v1.ListKeyspacesResponse
+	(*ExplainRequest)(nil),         // 51: quoral.v1.ExplainRequest
+	(*ReplicaView)(nil),            // 52: quoral.v1.ReplicaView
+	(*ExplainResponse)(nil),        // 53: quoral.v1.ExplainResponse
+	(*HintsRequest)(nil),           // 54: quoral.v1.HintsRequest
+	(*HintLog)(nil),                // 55: quoral.v1.HintLog
+	(*HintsResponse)(nil),          // 56: quoral.v1.HintsResponse
+	(*WorkersRequest)(nil),         // 57: quoral.v1.WorkersRequest
+	(*Worker)(nil),                 // 58: quoral.v1.Worker
+	(*NodeWorkers)(nil),            // 59: quoral.v1.NodeWorkers
+	(*WorkersResponse)(nil),        // 60: quoral.v1.WorkersResponse
+	(*RepairRequest)(nil),          // 61: quoral.v1.RepairRequest
+	(*RepairProblem)(nil),          // 62: quoral.v1.RepairProblem
+	(*NodeRepair)(nil),             // 63: quoral.v1.NodeRepair
+	(*RepairResponse)(nil),         // 64: quoral.v1.RepairResponse
+	(*TopRequest)(nil),             // 65: quoral.v1.TopRequest
+	(*TopResponse)(nil),            // 66: quoral.v1.TopResponse
+	(*RequestRate)(nil),            // 67: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 68: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 69: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 70: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -6264,7 +6363,7 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	6,  // 3: quoral.v1.ChangeNodesRequest.replicas:type_name -> quoral.v1.KeyspaceReplicas
 	7,  // 4: quoral.v1.ChangeNodesRequest.clear:type_name -> quoral.v1.Clear
 	8,  // 5: quoral.v1.ChangeNodesRequest.abort:type_name -> quoral.v1.Abort
-	41, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	42, // 6: quoral.v1.Obstacle.keyspaces:type_name -> quoral.v1.KeyspaceInfo
 	11, // 7: quoral.v1.NodesChange.moves:type_name -> quoral.v1.NodeMoves
 	12, // 8: quoral.v1.NodesChange.waits_for:type_name -> quoral.v1.Obstacle
 	10, // 9: quoral.v1.PlanResponse.staged:type_name -> quoral.v1.StagedChange
@@ -6288,63 +6387,64 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	23, // 27: quoral.v1.StatusResponse.nodes:type_name -> quoral.v1.NodeStatus
 	30, // 28: quoral.v1.StatusResponse.keyspaces:type_name -> quoral.v1.KeyspaceService
 	13, // 29: quoral.v1.StatusResponse.change:type_name -> quoral.v1.NodesChange
-	36, // 30: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
-	35, // 31: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
-	34, // 32: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
+	37, // 30: quoral.v1.StatusResponse.backups:type_name -> quoral.v1.LastBackup
+	36, // 31: quoral.v1.StatusResponse.unbuilt_indexes:type_name -> quoral.v1.UnbuiltIndex
+	35, // 32: quoral.v1.StatusResponse.sites:type_name -> quoral.v1.SiteStatus
 	32, // 33: quoral.v1.StatusResponse.histories:type_name -> quoral.v1.HistoriesStatus
-	33, // 34: quoral.v1.HistoriesStatus.histories:type_name -> quoral.v1.HistoryInfo
-	38, // 35: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
-	39, // 36: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
-	33, // 37: quoral.v1.KeyspaceInfo.history:type_name -> quoral.v1.HistoryInfo
-	41, // 38: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	41, // 39: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	41, // 40: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
-	41, // 41: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
-	51, // 42: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
-	54, // 43: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
-	57, // 44: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
-	58, // 45: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
-	61, // 46: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
-	62, // 47: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	66, // 48: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	66, // 49: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	67, // 50: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	69, // 51: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	68, // 52: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	68, // 53: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 54: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	37, // 55: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	42, // 56: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	44, // 57: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	46, // 58: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	48, // 59: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	50, // 60: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	53, // 61: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	60, // 62: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	56, // 63: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	64, // 64: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 65: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 66: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 67: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	31, // 68: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	40, // 69: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	43, // 70: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	45, // 71: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	47, // 72: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	49, // 73: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	52, // 74: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	55, // 75: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	63, // 76: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	59, // 77: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	65, // 78: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 79: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 80: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 81: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	68, // [68:82] is the sub-list for method output_type
-	54, // [54:68] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	34, // 34: quoral.v1.HistoriesStatus.histories:type_name -> quoral.v1.HistoryInfo
+	33, // 35: quoral.v1.HistoriesStatus.failed_restores:type_name -> quoral.v1.FailedRestore
+	39, // 36: quoral.v1.LayoutResponse.members:type_name -> quoral.v1.LayoutMember
+	40, // 37: quoral.v1.LayoutResponse.partitions:type_name -> quoral.v1.PartitionOwners
+	34, // 38: quoral.v1.KeyspaceInfo.history:type_name -> quoral.v1.HistoryInfo
+	42, // 39: quoral.v1.CreateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	42, // 40: quoral.v1.UpdateKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	42, // 41: quoral.v1.DropKeyspaceResponse.keyspace:type_name -> quoral.v1.KeyspaceInfo
+	42, // 42: quoral.v1.ListKeyspacesResponse.keyspaces:type_name -> quoral.v1.KeyspaceInfo
+	52, // 43: quoral.v1.ExplainResponse.replicas:type_name -> quoral.v1.ReplicaView
+	55, // 44: quoral.v1.HintsResponse.logs:type_name -> quoral.v1.HintLog
+	58, // 45: quoral.v1.NodeWorkers.workers:type_name -> quoral.v1.Worker
+	59, // 46: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
+	62, // 47: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
+	63, // 48: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
+	67, // 49: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	67, // 50: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	68, // 51: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	70, // 52: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	69, // 53: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	69, // 54: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 55: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	38, // 56: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	43, // 57: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	45, // 58: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	47, // 59: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	49, // 60: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	51, // 61: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	54, // 62: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	61, // 63: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	57, // 64: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	65, // 65: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 66: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 67: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 68: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	31, // 69: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	41, // 70: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	44, // 71: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	46, // 72: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	48, // 73: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	50, // 74: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	53, // 75: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	56, // 76: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	64, // 77: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	60, // 78: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	66, // 79: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 80: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 81: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 82: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	69, // [69:83] is the sub-list for method output_type
+	55, // [55:69] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -6363,19 +6463,19 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
 	}
-	file_quoral_v1_cluster_proto_msgTypes[33].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[44].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[46].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[60].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[67].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[34].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[45].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[47].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[61].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[68].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   70,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

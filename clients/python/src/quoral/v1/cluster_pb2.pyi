@@ -164,7 +164,7 @@ class Estimate(_message.Message):
     def __init__(self, seconds: _Optional[int] = ..., bytes: _Optional[int] = ..., bytes_per_second: _Optional[int] = ...) -> None: ...
 
 class PlanResponse(_message.Message):
-    __slots__ = ("map_version", "staged", "moves", "problem", "change", "waits_for", "warnings", "estimate")
+    __slots__ = ("map_version", "staged", "moves", "problem", "change", "waits_for", "warnings", "estimate", "may_lose_writes")
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
     STAGED_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
@@ -173,6 +173,7 @@ class PlanResponse(_message.Message):
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     ESTIMATE_FIELD_NUMBER: _ClassVar[int]
+    MAY_LOSE_WRITES_FIELD_NUMBER: _ClassVar[int]
     map_version: int
     staged: _containers.RepeatedCompositeFieldContainer[StagedChange]
     moves: _containers.RepeatedCompositeFieldContainer[NodeMoves]
@@ -181,7 +182,8 @@ class PlanResponse(_message.Message):
     waits_for: _containers.RepeatedCompositeFieldContainer[Obstacle]
     warnings: _containers.RepeatedScalarFieldContainer[str]
     estimate: Estimate
-    def __init__(self, map_version: _Optional[int] = ..., staged: _Optional[_Iterable[_Union[StagedChange, _Mapping]]] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., problem: _Optional[str] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., estimate: _Optional[_Union[Estimate, _Mapping]] = ...) -> None: ...
+    may_lose_writes: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, map_version: _Optional[int] = ..., staged: _Optional[_Iterable[_Union[StagedChange, _Mapping]]] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., problem: _Optional[str] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., estimate: _Optional[_Union[Estimate, _Mapping]] = ..., may_lose_writes: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ()
@@ -454,19 +456,29 @@ class StatusResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ...) -> None: ...
 
 class HistoriesStatus(_message.Message):
-    __slots__ = ("window_ms", "bytes", "histories", "restoring")
+    __slots__ = ("window_ms", "bytes", "histories", "restoring", "failed_restores")
     WINDOW_MS_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     HISTORIES_FIELD_NUMBER: _ClassVar[int]
     RESTORING_FIELD_NUMBER: _ClassVar[int]
+    FAILED_RESTORES_FIELD_NUMBER: _ClassVar[int]
     window_ms: int
     bytes: int
     histories: _containers.RepeatedCompositeFieldContainer[HistoryInfo]
     restoring: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, window_ms: _Optional[int] = ..., bytes: _Optional[int] = ..., histories: _Optional[_Iterable[_Union[HistoryInfo, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ...) -> None: ...
+    failed_restores: _containers.RepeatedCompositeFieldContainer[FailedRestore]
+    def __init__(self, window_ms: _Optional[int] = ..., bytes: _Optional[int] = ..., histories: _Optional[_Iterable[_Union[HistoryInfo, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., failed_restores: _Optional[_Iterable[_Union[FailedRestore, _Mapping]]] = ...) -> None: ...
+
+class FailedRestore(_message.Message):
+    __slots__ = ("keyspace", "problem")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    problem: str
+    def __init__(self, keyspace: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class HistoryInfo(_message.Message):
-    __slots__ = ("log", "keyspace", "keyspace_id", "shards", "state", "uses", "created_ms", "earliest_stamp", "earliest_ms", "lag_ms", "waits_for")
+    __slots__ = ("log", "keyspace", "keyspace_id", "shards", "state", "uses", "created_ms", "earliest_stamp", "earliest_ms", "lag_ms", "waits_for", "dropped_ms", "discard")
     LOG_FIELD_NUMBER: _ClassVar[int]
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEYSPACE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -478,6 +490,8 @@ class HistoryInfo(_message.Message):
     EARLIEST_MS_FIELD_NUMBER: _ClassVar[int]
     LAG_MS_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_MS_FIELD_NUMBER: _ClassVar[int]
+    DISCARD_FIELD_NUMBER: _ClassVar[int]
     log: int
     keyspace: str
     keyspace_id: int
@@ -489,7 +503,9 @@ class HistoryInfo(_message.Message):
     earliest_ms: int
     lag_ms: int
     waits_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, log: _Optional[int] = ..., keyspace: _Optional[str] = ..., keyspace_id: _Optional[int] = ..., shards: _Optional[int] = ..., state: _Optional[str] = ..., uses: _Optional[_Iterable[str]] = ..., created_ms: _Optional[int] = ..., earliest_stamp: _Optional[int] = ..., earliest_ms: _Optional[int] = ..., lag_ms: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    dropped_ms: int
+    discard: str
+    def __init__(self, log: _Optional[int] = ..., keyspace: _Optional[str] = ..., keyspace_id: _Optional[int] = ..., shards: _Optional[int] = ..., state: _Optional[str] = ..., uses: _Optional[_Iterable[str]] = ..., created_ms: _Optional[int] = ..., earliest_stamp: _Optional[int] = ..., earliest_ms: _Optional[int] = ..., lag_ms: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., dropped_ms: _Optional[int] = ..., discard: _Optional[str] = ...) -> None: ...
 
 class SiteStatus(_message.Message):
     __slots__ = ("keyspace", "name", "own_name", "link", "endpoints", "added_ms", "sent_ms", "received_ms")

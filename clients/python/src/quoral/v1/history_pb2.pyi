@@ -18,18 +18,20 @@ HISTORY_ORIGIN_EXPIRY: HistoryOrigin
 HISTORY_ORIGIN_TRANSACTION: HistoryOrigin
 
 class HistoryPosition(_message.Message):
-    __slots__ = ("log", "shard", "volume", "page", "place")
+    __slots__ = ("log", "shard", "volume", "page", "place", "created_ms")
     LOG_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     VOLUME_FIELD_NUMBER: _ClassVar[int]
     PAGE_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    CREATED_MS_FIELD_NUMBER: _ClassVar[int]
     log: int
     shard: int
     volume: int
     page: int
     place: int
-    def __init__(self, log: _Optional[int] = ..., shard: _Optional[int] = ..., volume: _Optional[int] = ..., page: _Optional[int] = ..., place: _Optional[int] = ...) -> None: ...
+    created_ms: int
+    def __init__(self, log: _Optional[int] = ..., shard: _Optional[int] = ..., volume: _Optional[int] = ..., page: _Optional[int] = ..., place: _Optional[int] = ..., created_ms: _Optional[int] = ...) -> None: ...
 
 class HistoryShards(_message.Message):
     __slots__ = ("keyspace", "log", "key")
@@ -64,14 +66,16 @@ class DrainHistoryRequest(_message.Message):
     def __init__(self, shards: _Optional[_Union[HistoryShards, _Mapping]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class HistoryPositions(_message.Message):
-    __slots__ = ("history", "positions", "clock_steps")
+    __slots__ = ("history", "positions", "clock_steps", "max_skew_ms")
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     CLOCK_STEPS_FIELD_NUMBER: _ClassVar[int]
+    MAX_SKEW_MS_FIELD_NUMBER: _ClassVar[int]
     history: _cluster_pb2.HistoryInfo
     positions: _containers.RepeatedCompositeFieldContainer[HistoryPosition]
     clock_steps: _containers.RepeatedCompositeFieldContainer[ClockStep]
-    def __init__(self, history: _Optional[_Union[_cluster_pb2.HistoryInfo, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[HistoryPosition, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ...) -> None: ...
+    max_skew_ms: int
+    def __init__(self, history: _Optional[_Union[_cluster_pb2.HistoryInfo, _Mapping]] = ..., positions: _Optional[_Iterable[_Union[HistoryPosition, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., max_skew_ms: _Optional[int] = ...) -> None: ...
 
 class ClockStep(_message.Message):
     __slots__ = ("stamp", "from_ms", "to_ms")
@@ -117,7 +121,7 @@ class HistoryImage(_message.Message):
     def __init__(self, stamp: _Optional[int] = ..., value: _Optional[_Union[_kv_pb2.Sibling, _Mapping]] = ...) -> None: ...
 
 class HistoryChange(_message.Message):
-    __slots__ = ("position", "key", "sort", "time_ms", "origin", "old", "new")
+    __slots__ = ("position", "key", "sort", "time_ms", "origin", "old", "new", "time_in_doubt")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
@@ -125,6 +129,7 @@ class HistoryChange(_message.Message):
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
+    TIME_IN_DOUBT_FIELD_NUMBER: _ClassVar[int]
     position: HistoryPosition
     key: bytes
     sort: bytes
@@ -132,7 +137,8 @@ class HistoryChange(_message.Message):
     origin: HistoryOrigin
     old: HistoryImage
     new: HistoryImage
-    def __init__(self, position: _Optional[_Union[HistoryPosition, _Mapping]] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., time_ms: _Optional[int] = ..., origin: _Optional[_Union[HistoryOrigin, str]] = ..., old: _Optional[_Union[HistoryImage, _Mapping]] = ..., new: _Optional[_Union[HistoryImage, _Mapping]] = ...) -> None: ...
+    time_in_doubt: bool
+    def __init__(self, position: _Optional[_Union[HistoryPosition, _Mapping]] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., time_ms: _Optional[int] = ..., origin: _Optional[_Union[HistoryOrigin, str]] = ..., old: _Optional[_Union[HistoryImage, _Mapping]] = ..., new: _Optional[_Union[HistoryImage, _Mapping]] = ..., time_in_doubt: bool = ...) -> None: ...
 
 class ListHistoriesRequest(_message.Message):
     __slots__ = ()
@@ -145,6 +151,22 @@ class KeepHistoryRequest(_message.Message):
     def __init__(self, window_ms: _Optional[int] = ...) -> None: ...
 
 class KeepHistoryResponse(_message.Message):
+    __slots__ = ("map_version",)
+    MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
+    map_version: int
+    def __init__(self, map_version: _Optional[int] = ...) -> None: ...
+
+class DiscardHistoryRequest(_message.Message):
+    __slots__ = ("keyspace", "only_ended", "end_restores")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    ONLY_ENDED_FIELD_NUMBER: _ClassVar[int]
+    END_RESTORES_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    only_ended: bool
+    end_restores: bool
+    def __init__(self, keyspace: _Optional[str] = ..., only_ended: bool = ..., end_restores: bool = ...) -> None: ...
+
+class DiscardHistoryResponse(_message.Message):
     __slots__ = ("map_version",)
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
     map_version: int
@@ -167,10 +189,12 @@ class BeginRestoreRequest(_message.Message):
     def __init__(self, at_ms: _Optional[int] = ..., keyspaces: _Optional[_Iterable[_Union[RestoredKeyspace, _Mapping]]] = ...) -> None: ...
 
 class BeginRestoreResponse(_message.Message):
-    __slots__ = ("restore",)
+    __slots__ = ("restore", "exact_within_ms")
     RESTORE_FIELD_NUMBER: _ClassVar[int]
+    EXACT_WITHIN_MS_FIELD_NUMBER: _ClassVar[int]
     restore: Restore
-    def __init__(self, restore: _Optional[_Union[Restore, _Mapping]] = ...) -> None: ...
+    exact_within_ms: int
+    def __init__(self, restore: _Optional[_Union[Restore, _Mapping]] = ..., exact_within_ms: _Optional[int] = ...) -> None: ...
 
 class Restore(_message.Message):
     __slots__ = ("id", "at_ms", "began_ms", "keyspaces", "partitions", "copied_partitions", "copied_items", "read_changes", "problem")

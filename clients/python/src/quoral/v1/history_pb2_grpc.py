@@ -45,6 +45,11 @@ class HistoriesStub(object):
                 request_serializer=quoral_dot_v1_dot_history__pb2.KeepHistoryRequest.SerializeToString,
                 response_deserializer=quoral_dot_v1_dot_history__pb2.KeepHistoryResponse.FromString,
                 )
+        self.DiscardHistory = channel.unary_unary(
+                '/quoral.v1.Histories/DiscardHistory',
+                request_serializer=quoral_dot_v1_dot_history__pb2.DiscardHistoryRequest.SerializeToString,
+                response_deserializer=quoral_dot_v1_dot_history__pb2.DiscardHistoryResponse.FromString,
+                )
 
 
 class HistoriesServicer(object):
@@ -90,6 +95,14 @@ class HistoriesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DiscardHistory(self, request, context):
+        """Ends histories and deletes their changes now, together with the kept records of dropped keyspaces. It needs the right `admin`.
+        It returns INVALID_ARGUMENT if there is no such history, or if a restore needs one and `end_restores` is not set.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_HistoriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -117,6 +130,11 @@ def add_HistoriesServicer_to_server(servicer, server):
                     servicer.KeepHistory,
                     request_deserializer=quoral_dot_v1_dot_history__pb2.KeepHistoryRequest.FromString,
                     response_serializer=quoral_dot_v1_dot_history__pb2.KeepHistoryResponse.SerializeToString,
+            ),
+            'DiscardHistory': grpc.unary_unary_rpc_method_handler(
+                    servicer.DiscardHistory,
+                    request_deserializer=quoral_dot_v1_dot_history__pb2.DiscardHistoryRequest.FromString,
+                    response_serializer=quoral_dot_v1_dot_history__pb2.DiscardHistoryResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -218,6 +236,23 @@ class Histories(object):
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 
+    @staticmethod
+    def DiscardHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/quoral.v1.Histories/DiscardHistory',
+            quoral_dot_v1_dot_history__pb2.DiscardHistoryRequest.SerializeToString,
+            quoral_dot_v1_dot_history__pb2.DiscardHistoryResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
 
 class RestoresStub(object):
     """Restores keyspaces from their histories. Any node answers.
@@ -247,7 +282,8 @@ class RestoresServicer(object):
 
     def BeginRestore(self, request, context):
         """Creates keyspaces, which the nodes then fill with what others had at one time. It can be repeated while that restore runs.
-        It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window.
+        It needs the right `admin`, and returns ALREADY_EXISTS if a target exists, and INVALID_ARGUMENT if the time is outside the window
+        or a wrong clock has made it unsure.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
