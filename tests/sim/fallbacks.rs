@@ -134,19 +134,20 @@ fn a_member_that_has_just_restarted_is_named_as_long_as_the_purge_waits_for_it()
 }
 
 #[test]
-fn a_node_that_joins_or_leaves_takes_no_only_copy() {
+fn a_node_that_leaves_takes_no_only_copy() {
     apart!();
     let space = single();
     let mut cluster = cluster(3, 0, &space, HASTY, None);
     let (homes, others) = places(&cluster, &space, "k");
+    let (leaver, stayer) = (others[0], others[1]);
+    replace(&mut cluster, stayer, leaver);
+    // Without the new node the change can't end.
+    cluster.cut_off(3);
     cluster.crash(homes[0], 1, true);
-    replace(&mut cluster, others[1], others[0]);
     cluster.run_for(NOTICED_MS);
-    for departing in [others[0], 3] {
-        assert!(!tries(&mut cluster, Deed::Put, ask(departing, &space, 1)), "node {departing}");
-    }
-    does(&mut cluster, Deed::Put, ask(others[1], &space, 1));
-    assert_eq!([others[0], 3, others[1]].map(|node| only_copies(&cluster, node) > 0), [false, false, true]);
+    assert!(!is_over(&cluster) && !tries(&mut cluster, Deed::Put, ask(leaver, &space, 1)));
+    does(&mut cluster, Deed::Put, ask(stayer, &space, 1));
+    assert_eq!([leaver, stayer].map(|node| only_copies(&cluster, node)), [0, 1]);
 }
 
 /// The node keeps running with its links, but nobody asks it for reports any more.

@@ -188,10 +188,10 @@ impl Coordinator {
         // A node that leaves, or whose join is aborted, would take the hint along.
         if let Some(change) = &route.map.plans.change {
             fallbacks.retain(|node| !change.added.contains(node) && !change.leaving.contains_key(node));
-            if !route.homes.contains(&self.me) && !fallbacks.contains(&self.me) {
-                let state = "joining or leaving, so it can't stand in for the replicas";
-                return Err(Failure::early(Cause::NotServing(state.into())));
-            }
+        }
+        if !route.homes.contains(&self.me) && !fallbacks.contains(&self.me) {
+            let state = "joining or leaving the cluster, so it can't stand in for the replicas";
+            return Err(Failure::early(Cause::NotServing(state.into())));
         }
         let owners = &route.replicas.owners;
         let w = owners.w(terms.level)?;
