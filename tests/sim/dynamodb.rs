@@ -143,17 +143,13 @@ fn a_node_that_has_missed_a_replacement_shows_no_old_item_and_asks_for_a_retry()
 }
 
 #[test]
-fn a_table_is_in_use_while_the_index_for_its_stream_is_built() {
+fn a_table_is_deleted_although_full_disks_keep_its_stream_from_being_enabled() {
     apart!();
     let cluster = &mut with_table();
     // A full disk stops the build.
     (0..3).for_each(|node| fill(cluster, node));
     let stream = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
     done(cluster, "UpdateTable", json!({ "StreamSpecification": stream }));
-    let (status, refusal) = call(cluster, 0, "DeleteTable", json!({}));
-    assert!(status == 400 && refusal.to_string().contains("ResourceInUseException"), "{refusal}");
-
-    (0..3).for_each(|node| cluster.mend(node));
     done(cluster, "DeleteTable", json!({}));
 }
 

@@ -166,8 +166,7 @@ async fn a_history_outlives_its_keyspace_and_tells_a_consumer_of_its_end() {
     }
 
     assert!(run("history restore shop --as copy").contains("there is no history of copy yet"));
-    assert!(run("keyspace drop shop --yes").contains("its history keeps old and new values"));
-    assert!(quoral(&cluster, 3, "history restore shop --as x").contains("was dropped, so only a backup"));
+    assert!(run("keyspace drop shop --yes").contains("frees no space yet"));
     let shows_the_end = |options: &str| {
         let text = quoral(&cluster, 8, &format!("history show shop {options}"));
         assert!(changes(&text).len() == 1 && text.contains("the history ends here"), "{text}");
