@@ -66,9 +66,11 @@ impl Cut {
         // The end of a backup is dated by the clock of the command.
         let now = WallMs(ended.0.saturating_add(millis(CLOCK_SKEW_MAX)));
         let facts = ClockFacts { steps, doubts: &doubts, skew, now };
+        let earliest = *window.start();
         let mut placing = Placing::new(at, window, facts.slack_ms());
         while let Some(time) = placing.wanted() {
             let mut dating = Dating::new(time, facts);
+            dating.see_beginning(earliest, least);
             for cut in cuts.values() {
                 cut.show_changes(&mut dating).await?;
             }

@@ -13,7 +13,9 @@ use crate::history::eras::Doubt;
 use crate::ring::histories::ClockStep;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
-use crate::types::limits::{ACCESS_BYTES, CLOCK_SKEW_DEFAULT, CLOCK_SKEW_MAX, N_MAX, NAME_BYTES};
+use crate::types::limits::{
+    ACCESS_BYTES, CLOCK_SKEW_DEFAULT, CLOCK_SKEW_MAX, CLOCK_STEP_MIN, N_MAX, NAME_BYTES,
+};
 use crate::types::policy::{Conflicts, check_long_name, check_name};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
@@ -150,9 +152,14 @@ impl Moment {
 }
 
 impl SavedChanges {
-    /// A restore from these changes is exact within this bound.
+    /// The skew by which their dates are judged. Release 0.4.0 has recorded none, and took dates that were five seconds out of order.
     pub fn clock_skew(&self) -> Duration {
-        self.max_skew_ms.map_or(CLOCK_SKEW_DEFAULT, Duration::from_millis).min(CLOCK_SKEW_MAX)
+        self.max_skew_ms.map_or(2 * CLOCK_STEP_MIN, Duration::from_millis).min(CLOCK_SKEW_MAX)
+    }
+
+    /// A restore from these changes is exact within this bound, if one is known.
+    pub fn exact_within(&self) -> Option<Duration> {
+        self.max_skew_ms.map(|_| self.clock_skew().max(CLOCK_SKEW_DEFAULT))
     }
 
     /// The first and the last time that it can restore.

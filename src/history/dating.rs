@@ -17,7 +17,8 @@
 //!
 //! Caveats:
 //! - A time on which the clocks agree counts as right until a later step shows otherwise. So if most clocks are wrong, or the only one is,
-//!   the fault must begin and end while a node runs. Otherwise its dates may count as sure.
+//!   the fault must begin and end while a node runs. Otherwise its dates may count as sure. So may those of a fault of a few
+//!   seconds that lasts for over an hour.
 //! - While stamps are ahead of the time, they keep the order of changes only among nodes that hear each other. And a transaction that is
 //!   released late then counts for the time of its release.
 
@@ -199,6 +200,13 @@ impl Dating {
             if date > plus(self.at, self.slack_ms) {
                 lower(&mut self.barred, stamp);
             }
+        }
+    }
+
+    /// Takes the beginning of a window. If the first change in it is in doubt, no other date before that change is sure.
+    pub fn see_beginning(&mut self, date: WallMs, stamp: Stamp) {
+        if self.evidence.iter().any(|evidence| evidence.doubted_from.is_some()) {
+            self.see(date, stamp);
         }
     }
 

@@ -5,12 +5,17 @@
 //!
 //! Invariant: a list of doubts has at most one for each era. So it is as short as the list of steps.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ring::histories::ClockStep;
-use crate::types::limits::CLOCK_STEPS_MAX;
-use crate::types::time::WallMs;
+use crate::types::limits::{CLOCK_STEP_MIN, CLOCK_STEPS_MAX};
+use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
+
+/// How long an era can be that is wrong by less than [`CLOCK_STEP_MIN`].
+const SMALL_FAULT_MAX: Duration = Duration::from_hours(1);
 
 /// The stamps between two steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,14 +73,17 @@ impl Era {
 /// The index of the step from which on `last` takes all jumps back.
 ///
 /// A close match is preferred. But half or twice the size counts too, because a step back that comes with a restart seems shorter by
-/// the time without power.
+/// the time without power. Small jumps that lie far apart are taken for corrections of a drift, which have nothing to do with each other.
 fn undone_by(last: ClockStep, earlier: &[ClockStep]) -> Option<usize> {
     let size = |step: &ClockStep| i128::from(step.to.0) - i128::from(step.from.0);
+    let is_small = last.to.0.abs_diff(last.from.0) < millis(CLOCK_STEP_MIN);
+    let is_unrelated =
+        |step: &ClockStep| is_small && step.to.0.abs_diff(last.from.0) > millis(SMALL_FAULT_MAX);
     let within_one_part_of = |parts: i128| {
         let mut sum = 0;
         earlier.iter().rposition(|step| {
             sum += size(step);
-            (sum + size(&last)).abs() * parts < sum.abs().max(size(&last).abs())
+            (sum + size(&last)).abs() * parts < sum.abs().max(size(&last).abs()) && !is_unrelated(step)
         })
     };
     within_one_part_of(10).or_else(|| within_one_part_of(2))

@@ -74,6 +74,8 @@ pub struct Lookout {
     last: Option<(Stamp, Reading)>,
     first_accepted: Option<Mono>,
     quiet_until: Mono,
+    /// The greatest stamp in doubt that it has heard of, and when a step may end that doubt.
+    doubt: (Stamp, Mono),
 }
 
 /// Dates of other nodes and stamps may be somewhat ahead without any fault.
@@ -84,7 +86,20 @@ fn is_well_after(one: WallMs, other: WallMs, tolerance_ms: u64) -> bool {
 impl Lookout {
     pub fn new(skew: Duration) -> Lookout {
         let tolerance_ms = millis(skew.max(CLOCK_SKEW_DEFAULT));
-        Lookout { tolerance_ms, last: None, first_accepted: None, quiet_until: Mono(0) }
+        Lookout {
+            tolerance_ms,
+            last: None,
+            first_accepted: None,
+            quiet_until: Mono(0),
+            doubt: (Stamp(0), Mono(0)),
+        }
+    }
+
+    /// A doubt is ended only when it has stopped growing. Otherwise each look would use up one of the steps that the map can keep.
+    pub fn follow_doubts(&mut self, dated: Dated, now: Mono) {
+        if dated.doubted > self.doubt.0 {
+            self.doubt = (dated.doubted, now + SETTLES_WITHIN);
+        }
     }
 
     /// The time that the clocks would show if they had not jumped since the last steady reading. `None` unless they have.
@@ -122,7 +137,7 @@ impl Lookout {
         let shown = of_windows.chain(of_pages).fold(begin.to, WallMs::max);
         if is_well_after(shown, now.wall, self.tolerance_ms) {
             Sight::Step(shown)
-        } else if dated.doubted > begin.stamp {
+        } else if dated.doubted > begin.stamp && now.mono >= self.doubt.1 {
             Sight::Step(now.wall)
         } else {
             Sight::Steady

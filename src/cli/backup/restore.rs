@@ -487,7 +487,8 @@ impl Report {
     /// `None` if no keyspace was restored from saved changes.
     fn exact_within_ms(&self) -> Option<u64> {
         let exact = self.keyspaces.iter().filter(|(to, _)| to.exact.is_some());
-        exact.filter_map(|(to, _)| Some(millis(to.saved.changes.as_ref()?.clock_skew()))).max()
+        let bounds: Option<Vec<_>> = exact.map(|(to, _)| to.saved.changes.as_ref()?.exact_within()).collect();
+        bounds?.into_iter().max().map(millis)
     }
 
     /// Says which keyspaces have the state of `--at` itself. A restore without any history has nothing to explain.

@@ -326,9 +326,14 @@ impl RunningKey {
         let is_usual_coordinator = quick.is_some() && self.route.homes.first() == Some(me);
         let ballot = CasBallot { epoch: self.route.owners().epoch, number, process, sequel: 0 };
         let open_log = self.route.map.modes.histories.open_log(self.route.keyspace.id);
-        let is_in_doubt = open_log.is_some()
-            && self.route.map.level.brings().doubted_dates
-            && !lookout.lock().vouches_for(wall, moment.mono.at, stamp);
+        let is_sure = || {
+            let lookout = lookout.lock();
+            // A thread that is paused between its readings of the two clocks sees a jump, but not twice.
+            lookout.vouches_for(wall, moment.mono.at, stamp)
+                || (wall.earliest == wall.latest
+                    && lookout.vouches_for(acceptor.clock.wall_range(), acceptor.clock.mono(), stamp))
+        };
+        let is_in_doubt = open_log.is_some() && self.route.map.level.brings().doubted_dates && !is_sure();
         let low_water = acceptor.voter.promises.lock().low_water();
         Plan {
             ballot,

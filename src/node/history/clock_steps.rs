@@ -16,7 +16,7 @@ use crate::types::error::Failure;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl History {
-    /// The setting `clock.max_skew_ms`. A restore to a time is exact within it.
+    /// The setting `clock.max_skew_ms`. A restore to a time is exact within it, or within the default if that is more.
     pub fn clock_skew(&self) -> Duration {
         Duration::from_millis(self.coordinator.committer.with_minter(|minter| minter.clock().max_skew_ms()))
     }
@@ -26,7 +26,9 @@ impl History {
         let clock = &self.coordinator.clock;
         let now = Reading::of(clock.wall_range(), clock.mono())?;
         let dated = *self.dated.lock();
-        Some((now, self.consensus.lookout.lock().look(&map.modes.histories, dated, now)))
+        let mut lookout = self.consensus.lookout.lock();
+        lookout.follow_doubts(dated, now.mono);
+        Some((now, lookout.look(&map.modes.histories, dated, now)))
     }
 
     /// Runs for as long as the node does.

@@ -40,10 +40,16 @@ impl History {
         let now = self.coordinator.clock.wall_range().latest;
         let facts =
             ClockFacts { steps: &histories.clock_steps, doubts: &doubts, skew: self.clock_skew(), now };
-        let earliest = logs.iter().filter_map(|(_, log)| histories.earliest_time(log)).max();
-        let mut placing = Placing::new(at, earliest.unwrap_or_default()..=now, facts.slack_ms());
+        let beginnings =
+            logs.iter().filter_map(|(_, log)| histories.earliest_time(log).zip(histories.earliest(log)));
+        let (earliest, first_stamp) = beginnings.max().unwrap_or_default();
+        // A later time would mean the keyspace that has taken the name.
+        let replaced = logs.iter().filter_map(|(_, log)| log.dropped()).filter(|dropped| dropped.is_replaced);
+        let latest = replaced.map(|dropped| dropped.at).fold(now, WallMs::min);
+        let mut placing = Placing::new(at, earliest..=latest, facts.slack_ms());
         while let Some(time) = placing.wanted() {
             let dating = Mutex::new(Dating::new(time, facts));
+            dating.lock().see_beginning(earliest, first_stamp);
             self.show_pages(&dating, logs, time, 1, deadline).await?;
             let further_times = dating.lock().further_times();
             for further in further_times {

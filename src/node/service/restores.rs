@@ -8,7 +8,7 @@ use crate::api::guard::{AsAdmin, AsMonitor};
 use crate::api::restore::{RestoreError, RestoreRequest, RestoreView};
 use crate::net::transport::BoxFuture;
 use crate::types::error::{Failure, quoted};
-use crate::types::limits::RESTORE_KEYSPACES;
+use crate::types::limits::{CLOCK_SKEW_DEFAULT, RESTORE_KEYSPACES};
 
 /// For the audit log. The request is not checked yet.
 fn describe(request: &RestoreRequest) -> String {
@@ -45,6 +45,6 @@ impl RestoreHandler for NodeService {
     }
 
     fn exact_within(&self) -> Duration {
-        self.history.clock_skew()
+        self.history.clock_skew().max(CLOCK_SKEW_DEFAULT)
     }
 }

@@ -128,6 +128,7 @@ async fn restore_around_a_doubt() {
     let mut keyspace = saved(1, "k", Some((1_000, 9_000)));
     let changes = keyspace.changes.as_mut().expect("a history");
     let (stamp, end) = (Stamp::at(WallMs(900)), WallMs(5_000));
+    changes.max_skew_ms = Some(500);
     changes.doubts.push(Doubt { first: stamp, last: stamp });
     changes.clock_steps.push(ClockStep { stamp: Stamp::at(end), from: end, to: end });
     let mut manifest = manifest(1, vec![keyspace]);

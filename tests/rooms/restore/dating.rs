@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use quoral::history::cut::stamp_at;
 use quoral::history::dating::{ClockFacts, Dating, Fault};
-use quoral::history::eras::{Era, add_doubt};
-use quoral::ring::histories::ClockStep;
+use quoral::history::eras::{Doubt, Era, add_doubt};
+use quoral::history::lookout::{Dated, Lookout, Reading, Sight};
+use quoral::ring::histories::{ClockStep, Histories};
 use quoral::types::limits::CLOCK_STEPS_MAX;
-use quoral::types::time::WallMs;
+use quoral::types::time::{Mono, WallMs};
 use quoral::version::hlc::Stamp;
 
 const SKEW: Duration = Duration::from_millis(10);
@@ -74,6 +75,41 @@ fn times_between_a_pause_of_the_machines_and_an_unrelated_step_back_are_placed()
         let steps = [step(200, 200, 200 + paused_ms), step(5_000, 5_000, 5_000 - back_ms)];
         assert_eq!(restored(&steps, &changes, 2_500), Ok(1), "{steps:?}");
     }
+}
+
+#[test]
+fn small_jumps_undo_each_other_only_within_an_hour() {
+    let is_wrong_between = |apart_ms: u64| {
+        let later = 1_000 + apart_ms;
+        Era::all(&[step(1, 400, 1_000), step(2, later, later - 900)])[1].is_wrong
+    };
+    assert_eq!([60_000, 86_400_000].map(is_wrong_between), [true, false]);
+}
+
+#[test]
+fn the_beginning_of_a_window_is_sure_although_its_first_change_is_in_doubt() {
+    let _guard = crate::canaries::keep_out();
+    let doubts = [Doubt { first: stamp(5_000), last: stamp(5_000) }];
+    let cut = |at| {
+        let mut dating =
+            Dating::new(WallMs(at), ClockFacts { steps: &[], doubts: &doubts, skew: SKEW, now: NOW });
+        dating.see_beginning(WallMs(100), stamp(100));
+        dating.cut().map_err(|unsure| unsure.earlier)
+    };
+    assert_eq!([100, 3_000].map(cut), [Ok(stamp_at(WallMs(100), stamp(100))), Err(WallMs(100))]);
+}
+
+#[test]
+fn a_doubt_is_ended_only_when_it_has_stopped_growing() {
+    let mut lookout = Lookout::new(SKEW);
+    let mut dated = Dated::default();
+    let sights = [(0, 1), (900, 2), (1_800, 2), (1_900, 2)].map(|(ms, doubted)| {
+        dated.doubted = Stamp(doubted);
+        let now = Reading { mono: Mono(0) + Duration::from_millis(ms), wall: WallMs(ms) };
+        lookout.follow_doubts(dated, now.mono);
+        lookout.look(&Histories::default(), dated, now)
+    });
+    assert_eq!(sights, [Sight::Steady, Sight::Steady, Sight::Steady, Sight::Step(WallMs(1_900))]);
 }
 
 #[test]
