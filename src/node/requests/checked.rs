@@ -126,6 +126,11 @@ impl Coordinator {
             deadline,
             id_span: request.idempotency.id_span,
         };
+        let plan = self.put_plan(route, &terms)?;
+        if !plan.can_coordinate() {
+            let state = "joining or leaving the cluster, so it can't stand in for the replicas";
+            return Err(Failure::early(Cause::NotServing(state.into())));
+        }
         Ok(CheckedWrite {
             route,
             key,
@@ -137,7 +142,7 @@ impl Coordinator {
             w,
             is_sloppy: request.sloppy.unwrap_or(route.keyspace.sloppy),
             terms,
-            plan: self.put_plan(route, &terms)?,
+            plan,
         })
     }
 
@@ -188,10 +193,6 @@ impl Coordinator {
         // A node that leaves, or whose join is aborted, would take the hint along.
         if let Some(change) = &route.map.plans.change {
             fallbacks.retain(|node| !change.added.contains(node) && !change.leaving.contains_key(node));
-        }
-        if !route.homes.contains(&self.me) && !fallbacks.contains(&self.me) {
-            let state = "joining or leaving the cluster, so it can't stand in for the replicas";
-            return Err(Failure::early(Cause::NotServing(state.into())));
         }
         let owners = &route.replicas.owners;
         let w = owners.w(terms.level)?;

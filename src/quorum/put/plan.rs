@@ -72,7 +72,7 @@ impl Plan {
     }
 
     /// Whether the node `me` can store the first copy.
-    pub(super) fn can_coordinate(&self) -> bool {
+    pub fn can_coordinate(&self) -> bool {
         self.is_home() || self.fallbacks.first() == Some(&self.me)
     }
 
