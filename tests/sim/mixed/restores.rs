@@ -14,6 +14,7 @@ use std::time::Duration;
 use quoral::proto::{self, transact_action::Kind};
 use quoral::ring::layout::ClusterMap;
 use quoral::types::ids::KeyspaceId;
+use quoral::types::limits::TIMEOUT_MAX;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -44,6 +45,8 @@ const TIMEOUT_MS: u64 = 700;
 const PAUSE_MS: u64 = 600;
 /// How long the clocks are wrong together, and how long they are right before and after that.
 const STEP_MS: u64 = 3_000;
+/// How long a restore waits for its answer under faults.
+const CHAOS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// What a seed has drawn. The times count from the beginning of the first round.
 #[derive(Debug, Clone)]
@@ -219,17 +222,19 @@ impl Restorer {
     async fn restore_in_chaos(self, mut rng: StdRng, after_ms: u64) {
         if let Some(node) = self.next_node(&mut rng, self.began_ms + after_ms).await {
             let at_ms = rng.random_bool(0.75).then(|| rng.random_range(self.began_ms..=now_ms()));
-            self.restore(node, at_ms).await;
+            self.restore(node, at_ms, CHAOS_PATIENCE).await;
         }
     }
 
     /// Asks once, for a time or for now.
-    async fn restore(self, node: usize, at_ms: Option<u64>) -> Asked {
+    async fn restore(self, node: usize, at_ms: Option<u64>, patience: Duration) -> Asked {
         self.seen.borrow_mut().numbers += 1;
         let target = format!("copy{}", self.seen.borrow().numbers);
         let asked_ms = now_ms();
         let begun =
-            through(node, async |channel| begin_restore(channel, KEYSPACE, &target, at_ms).await).await;
+            tokio::time::timeout(patience, Box::pin(begin_restore(channel(node), KEYSPACE, &target, at_ms)))
+                .await;
+        let begun = begun.unwrap_or_else(|_| Err(tonic::Status::unavailable("no answer")));
         // No restore may claim a greater bound than the allowed skew of the clocks.
         let bound_ms = SKEW_MS;
         let span_ms = match (at_ms, &begun) {
@@ -245,7 +250,9 @@ impl Restorer {
     /// If `is_sure`, it must begin, unless the time may be one at which no keyspace had the name.
     fn restore_in_calm(&self, stage: &mut Stage, at_ms: u64, is_sure: bool) -> Result<(), String> {
         let node = stage.members()[0];
-        let asked = stage.operator.run(&mut stage.cluster, self.clone().restore(node, Some(at_ms)));
+        // The command line waits as long, because a node drains and searches all shards before it answers.
+        let asked =
+            stage.operator.run(&mut stage.cluster, self.clone().restore(node, Some(at_ms), TIMEOUT_MAX));
         let seen = self.seen.borrow();
         let is_of_first =
             seen.creates_ms.is_none() || seen.drops_ms.is_some_and(|ms| *asked.span_ms.end() < ms);
@@ -384,7 +391,7 @@ fn a_copy_of_another_time_is_found() {
     restorer.stop(&stage);
     stage.join();
     let at_ms = restorer.began_ms + 2_500;
-    let asked = stage.operator.run(&mut stage.cluster, restorer.clone().restore(0, Some(at_ms)));
+    let asked = stage.operator.run(&mut stage.cluster, restorer.clone().restore(0, Some(at_ms), TIMEOUT_MAX));
     let rows = restored(&mut stage, &asked.target).expect("there is no fault");
     let check_at = |ms: u64| restorer.check(&rows, &(ms - SKEW_MS..=ms + SKEW_MS));
     assert_eq!(check_at(at_ms), Ok(()));
