@@ -217,20 +217,23 @@ async fn join(global: &Global, client: &Client, node: &str) -> CliResult {
 impl CommitArgs {
     async fn run(self, global: &Global, client: &Client) -> CliResult {
         let before = plan(client).await?;
+        // The network may have changed since the plan was printed, and that gives no new version.
+        if !before.may_lose_writes.is_empty() && before.map_version == self.version {
+            let leaving = before.may_lose_writes.join(", ");
+            let risk = format!("{leaving} may keep the only copies of sloppy writes, which would be lost");
+            if !self.yes {
+                return Err(CliError::usage(format!(
+                    "{risk}: see `quoral cluster plan`, or add --yes to confirm"
+                )));
+            }
+            note(format!("warning: {risk}; `quoral cluster abort` stops the change"));
+        }
         let gone = before.staged.iter().filter(|staged| matches!(&*staged.change, "remove" | "replace"));
         let gone: Vec<&str> = gone.map(|staged| staged.name.as_str()).collect();
         if !gone.is_empty() && !self.yes && before.map_version == self.version {
             let gone = gone.join(", ");
             return Err(CliError::usage(format!(
                 "{gone} would be removed permanently; add --yes to confirm"
-            )));
-        }
-        // The network may have changed since the plan was printed, and that gives no new version.
-        if !before.may_lose_writes.is_empty() && !self.yes && before.map_version == self.version {
-            let leaving = before.may_lose_writes.join(", ");
-            return Err(CliError::usage(format!(
-                "{leaving} may keep the only copies of sloppy writes, which would be lost: see `quoral cluster plan`. \
-                 Wait until they are delivered, or add --yes to confirm"
             )));
         }
         let commit = Change::Commit(rand::random_range(1..=u64::MAX));
