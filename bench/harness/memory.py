@@ -1,4 +1,7 @@
-"""The event `memory`: the peak memory of nodes that file and serve large changes, beside that of nodes without a history."""
+"""The event `memory`: the peak memory of nodes that file and serve large changes.
+
+Nodes without a history are measured beside them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ from .cluster import Cluster, output
 from .history import FILED
 from .run import Run
 
-# The caches are those that a node chooses under a limit of 1 GiB. No real limit is set, so that a peak above it can be measured.
+# The caches are those that a node chooses under a limit of 1 GiB. No real limit is set, so that a peak above it can be
+# measured.
 VARIABLES = {
     "QUORAL_STORAGE_CACHE_BYTES": "128MiB",
     "QUORAL_STORAGE_STAMP_CACHE_BYTES": "64MiB",
