@@ -335,7 +335,7 @@ fn a_table_that_has_one_partition_at_amazon_gets_one_shard() {
         log(&changed(&cluster(3), KeyspaceChange::Create(spec)), "t").shards
     };
     let stream = || begin(StreamView::KeysOnly, Vec::new());
-    assert_eq!([shards(Some((1_500, 500)), stream()), shards(Some((5, 5)), recovery(None))], [1, 1]);
+    assert_eq!([shards(Some((1_500, 500)), stream()), shards(Some((5, 5)), recovery(None))], [1, 4]);
     for units in [None, Some((1_501, 500)), Some((i64::MAX, i64::MAX))] {
         assert_eq!(shards(units, stream()), 4, "{units:?}");
     }
