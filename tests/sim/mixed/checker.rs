@@ -13,7 +13,7 @@ use crate::check::{Finding, READER};
 use crate::client::terms_of;
 use crate::history::{Action, Op, Value};
 use crate::index::promises::Write;
-use crate::upkeep::APART_MS;
+use crate::upkeep::SKEW_MS;
 
 /// The names of the rules in findings.
 pub const INVENTED: &str = "G8";
@@ -50,7 +50,7 @@ pub fn check(ops: &[&Op], promises: Promises) -> Vec<Finding> {
 
 /// The earliest time at which a node may take the value of a put for expired. Right clocks differ a little too.
 fn may_expire_ms(put: &Op) -> Option<u64> {
-    put.ttl_ms.map(|ttl_ms| (put.began_ms + ttl_ms).saturating_sub(APART_MS))
+    put.ttl_ms.map(|ttl_ms| (put.began_ms + ttl_ms).saturating_sub(SKEW_MS))
 }
 
 impl Key<'_> {
@@ -71,7 +71,7 @@ impl Key<'_> {
         if let Some(write) = earlier.find(|write| self.replaces(write, put, value)) {
             return Some(Finding::of(RETURNED, "a deleted or replaced value came back", &[put, write, read]));
         }
-        let is_overdue = put.is_acked() && put.ended_ms + put.ttl_ms? + APART_MS < read.began_ms;
+        let is_overdue = put.is_acked() && put.ended_ms + put.ttl_ms? + SKEW_MS < read.began_ms;
         (is_overdue && self.promises.expires_in_time)
             .then(|| Finding::of(OVERDUE, "a value was read after its TTL", &[put, read]))
     }

@@ -9,7 +9,7 @@ use crate::check::READER;
 use crate::check::tests::{delete_at, get, nothing, put};
 use crate::history::{Op, Outcome, Space};
 use crate::index::promises::Query;
-use crate::upkeep::APART_MS;
+use crate::upkeep::SKEW_MS;
 
 const ALL: Promises = Promises { lost_nodes: 0, expires_in_time: true };
 const NONE: [&str; 0] = [];
@@ -55,11 +55,11 @@ fn only_a_write_that_may_be_later_excuses_a_missing_value() {
 #[test]
 fn a_value_expires_neither_early_nor_late() {
     let brief = Op { ttl_ms: Some(10_000), ..put(0, 2, 7, 1) };
-    assert_eq!(breaches(&[brief.clone(), nothing(9_990 - APART_MS, None)]), [LOST]);
-    assert_eq!(breaches(&[brief.clone(), nothing(10_000 - APART_MS, None)]), NONE);
+    assert_eq!(breaches(&[brief.clone(), nothing(9_990 - SKEW_MS, None)]), [LOST]);
+    assert_eq!(breaches(&[brief.clone(), nothing(10_000 - SKEW_MS, None)]), NONE);
     let found_at = |ms| [brief.clone(), get(ms, ms + 1, 7, 1)];
-    assert_eq!(breaches(&found_at(10_000 + APART_MS)), NONE);
-    assert_eq!(breaches(&found_at(10_010 + APART_MS)), [OVERDUE]);
+    assert_eq!(breaches(&found_at(10_000 + SKEW_MS)), NONE);
+    assert_eq!(breaches(&found_at(10_010 + SKEW_MS)), [OVERDUE]);
     let lenient = Promises { expires_in_time: false, ..ALL };
     assert_eq!(breaches_in(Conflicts::Cas, false, lenient, &found_at(99_000)), NONE);
     // The TTL of a replaced value does not count for the new one.
@@ -117,6 +117,6 @@ fn sloppy_writes_are_judged_after_the_faults_and_by_their_stamps() {
 fn a_query_must_find_a_value_until_it_may_have_expired() {
     let writes = [(0, writes_for_queries(&[&Op { ttl_ms: Some(10_000), ..put(0, 2, 7, 1) }]))].into();
     let empty = |ms| Query { terms: 0..4, reverse: false, rows: Vec::new(), began: ms, ended: ms };
-    assert!(empty(9_999 - APART_MS).judge(&writes, ..).is_err());
-    assert_eq!(empty(10_000 - APART_MS).judge(&writes, ..), Ok(0));
+    assert!(empty(9_999 - SKEW_MS).judge(&writes, ..).is_err());
+    assert_eq!(empty(10_000 - SKEW_MS).judge(&writes, ..), Ok(0));
 }
