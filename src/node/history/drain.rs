@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::History;
 use super::pages::outdated_map;
@@ -26,6 +26,7 @@ use crate::replica::unfiled;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
 use crate::ring::route::Route;
+use crate::rpc::messages::disk::AskDisk;
 use crate::storage::span::successor;
 use crate::types::error::{Applied, Failure};
 use crate::types::ids::{LogId, PartitionId};
@@ -73,7 +74,7 @@ impl History {
                     }
                     // A try with very little time would hide the cause behind a timeout.
                     Err(failure) if self.time_left(deadline) <= 2 * RETRY_PAUSE => {
-                        return Err(self.blaming_full_disks(&map, failure));
+                        return Err(self.blaming_full_disks(&map, failure).await);
                     }
                     Err(_) => {
                         tokio::time::sleep(RETRY_PAUSE).await;
@@ -87,13 +88,24 @@ impl History {
     }
 
     /// A filer does not say why it can't file. If disks are full, trying again won't help, and the caller must know that.
-    fn blaming_full_disks(&self, map: &ClusterMap, failure: Failure) -> Failure {
-        let Coordinator { me, committer, clock, .. } = &*self.coordinator;
-        let mut full = committer.disks().refusing(clock.mono());
-        full.extend(committer.disks().is_full().then_some(*me));
-        if full.is_empty() {
-            return Failure { applied: Applied::No, ..failure };
+    /// A stream then ends without its last changes, so disks that leave the volume its majorities must not be blamed.
+    async fn blaming_full_disks(&self, map: &Arc<ClusterMap>, failure: Failure) -> Failure {
+        let Coordinator { me, committer, clock, links, .. } = &*self.coordinator;
+        // Only the filers may have been refused, and not this node.
+        let others = map.layout.members.iter().map(|member| member.id).filter(|node| node != me);
+        let reports = others.map(async |node| (node, links.ask(node, AskDisk, RETRY_PAUSE).await));
+        for (node, report) in join_all(reports).await {
+            if report.is_ok_and(|report| report.is_full) {
+                committer.disks().refused_by(node, clock.mono());
+            }
         }
+        let volume = map.keyspaces.iter().rfind(|keyspace| keyspace.is_volume());
+        let route = volume.and_then(|volume| Route::of_key(map.clone(), volume.id, &[]));
+        let full_replicas =
+            |partition| self.consensus.full_replicas(&route.as_ref()?.in_partition(partition));
+        let Some(full) = map.partitions.all().find_map(full_replicas) else {
+            return Failure { applied: Applied::No, ..failure };
+        };
         let text = format!("{}, and a disk is full", failure.problem());
         Failure::with_text(full_disks(map, &full), text)
     }

@@ -181,3 +181,26 @@ fn an_expired_value_blocks_no_read_when_the_share_is_used() {
     let got = scene.run(async { KvClient::new(channel(0)).get(request).await });
     assert!(!got.expect("a full disk answers reads").get_ref().found);
 }
+
+/// A stream ends without its last changes if the error says that a disk is full.
+fn is_drain_blamed_on_disks(scene: &mut Scene, node: usize) -> bool {
+    let shards = Some(proto::HistoryShards { keyspace: KEYSPACE.into(), ..Default::default() });
+    let request = proto::DrainHistoryRequest { shards, timeout_ms: 1_000 };
+    let drained = scene.run(async move { HistoriesClient::new(channel(node)).drain_history(request).await });
+    drained.expect_err("nothing can be filed").message().contains("a disk is full")
+}
+
+#[test]
+fn a_drain_blames_full_disks_through_any_node_but_only_if_they_are_the_cause() {
+    apart!();
+    let mut scene = Scene::new();
+    let key = keys_of(&scene, 0, 1).remove(0);
+    scene.put(KEYSPACE, &key, "1");
+    scene.wait_until_filed(KEYSPACE);
+    scene.fill_disks(ROOMY);
+    scene.delete(0, &key).expect("it fits into the reserve");
+    assert!(is_drain_blamed_on_disks(&mut scene, ROOMY));
+
+    scene.stage.stop(&[1, ROOMY]);
+    assert!(!is_drain_blamed_on_disks(&mut scene, 0));
+}
