@@ -161,3 +161,24 @@ fn a_kept_keyspace_survives_a_join_and_a_lost_disk() {
     scene.stage.wait_out(Stage::unconnected).expect("the others notice the crash");
     assert_eq!(scene.restore("copy", Some(good.at_ms)), good.rows);
 }
+
+#[test]
+fn a_request_id_is_free_again_when_its_keyspace_is_only_kept() {
+    apart!();
+    let mut scene = Scene::new();
+    let transact = |scene: &mut Scene| {
+        let kind = Some(Kind::Put(proto::TransactPut { value: "1".into(), ..Default::default() }));
+        let request = proto::TransactRequest {
+            keyspace: KEYSPACE.into(),
+            actions: vec![proto::TransactAction { key: "key".into(), kind, ..Default::default() }],
+            request_id: vec![7; 16].into(),
+            ..Default::default()
+        };
+        scene.run(async { KvClient::new(channel(0)).transact(request).await }).expect("the id is free");
+        assert_eq!(scene.rows().len(), 1);
+    };
+    transact(&mut scene);
+    scene.drop_keyspace();
+    scene.create(KEYSPACE);
+    transact(&mut scene);
+}

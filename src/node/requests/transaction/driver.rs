@@ -280,9 +280,9 @@ impl Driver {
             is_in_doubt |= is_this_in_doubt;
             match result {
                 Ok(CallResult::Found(Some(Recorded { entry, stamp }))) => {
-                    let has_dropped = |keyspace| self.consensus.maps.current().has_dropped(keyspace);
-                    let entry = entry.seen_by(self.fingerprint, has_dropped);
-                    return (Some(CallResult::Found(Some(Recorded { entry, stamp }))), is_in_doubt);
+                    let seen = self.as_seen(entry, deadline).await;
+                    let found = seen.map(|entry| CallResult::Found(Some(Recorded { entry, stamp })));
+                    return (found.map_err(|failure| self.failure = Some(failure)).ok(), is_in_doubt);
                 }
                 Ok(result) => return (Some(result), is_in_doubt),
                 // What has made the runner give up is the better reason.
@@ -295,6 +295,18 @@ impl Driver {
             sleep(pause).await;
             pause *= 2;
         }
+    }
+
+    /// See [`Entry::seen_by`]. A kept keyspace can still be restored, so it gets the writes of a commit that no longer counts.
+    async fn as_seen(&self, entry: Entry, deadline: Mono) -> Result<Entry, Failure> {
+        let map = self.consensus.maps.current();
+        let seen = entry.clone().seen_by(self.fingerprint, |keyspace| map.is_gone_for_clients(keyspace));
+        if seen != entry
+            && let Some((keys, release)) = entry.unreleased(self.token)
+        {
+            self.consensus.call(self.token, &Call::Release(keys, release), &mut false, deadline).await?;
+        }
+        Ok(seen)
     }
 
     async fn ask(&mut self, positions: Range<usize>, holder: Holder, waits: bool) -> Vec<HoldState> {
