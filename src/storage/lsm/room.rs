@@ -60,21 +60,30 @@ impl Disk {
     }
 
     /// Runs `write`, which makes tables of about `bytes` bytes. They may use the reserve. If that is not enough, the spare file
-    /// is deleted, and `write` runs again.
+    /// is deleted, and `write` runs again. It is also deleted if no further table would fit, because a flush and a merge
+    /// may count on the same room.
     pub fn write<T>(
         &self,
         bytes: u64,
         mut write: impl FnMut() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
+        if self.room()?.disk.free < bytes + self.unit {
+            self.delete_spare()?;
+        }
         let mut attempt = || if self.room()?.disk.free >= bytes { write() } else { Err(StorageError::Full) };
         match attempt() {
-            // If the disk lacks inodes, the spare file would not help.
-            Err(StorageError::Full) if self.room()?.has_files && fs::remove_file(&self.spare).is_ok() => {
-                self.spare_bytes.store(0, Ordering::Relaxed);
-                attempt()
-            }
+            Err(StorageError::Full) if self.delete_spare()? => attempt(),
             result => result,
         }
+    }
+
+    /// Returns whether that has freed anything. If the disk lacks inodes, the spare file would not help, and stays.
+    fn delete_spare(&self) -> Result<bool, StorageError> {
+        let is_deleted = self.room()?.has_files && fs::remove_file(&self.spare).is_ok();
+        if is_deleted {
+            self.spare_bytes.store(0, Ordering::Relaxed);
+        }
+        Ok(is_deleted)
     }
 
     /// How many bytes a merge may store twice. A merge that can't end keeps that space. So it takes only a quarter of what is
