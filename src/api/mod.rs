@@ -306,7 +306,7 @@ pub trait RestoreHandler: Guarded {
     /// The restores in the newest cluster map, the oldest first.
     fn restores(&self, by: AsMonitor) -> BoxFuture<'_, Result<Vec<RestoreView>, Failure>>;
 
-    /// A restore to a time is exact within this bound.
+    /// A restore to a time is exact within this bound. It is zero if the cluster's level can't keep one.
     fn exact_within(&self) -> Duration;
 }
 

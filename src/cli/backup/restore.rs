@@ -499,7 +499,7 @@ impl Report {
         }
         if let Some(ms) = self.exact_within_ms() {
             output::print_line(format!(
-                "That time is exact within {ms} ms, the allowed skew of the clocks."
+                "That time is exact within {ms} ms."
             ))?;
         }
         if self.keyspaces.iter().any(|(to, _)| to.saved.changes.is_some())

@@ -222,7 +222,7 @@ impl RestoreArgs {
                 output::note(format!("{target} has what {source} had at {}", WallMs(begun.at_ms).utc()));
             }
             if let (Some(_), Some(ms)) = (self.at, within_ms) {
-                output::note(format!("that time is exact within {ms} ms, the allowed skew of the clocks"));
+                output::note(format!("that time is exact within {ms} ms"));
             }
         }
         output::note(format!(

@@ -45,6 +45,9 @@ impl RestoreHandler for NodeService {
     }
 
     fn exact_within(&self) -> Duration {
-        self.history.clock_skew().max(CLOCK_SKEW_DEFAULT)
+        match self.maps.current().level.brings().doubted_dates {
+            true => self.history.clock_skew().max(CLOCK_SKEW_DEFAULT),
+            false => Duration::ZERO,
+        }
     }
 }
