@@ -281,9 +281,9 @@ fn times_and_sizes_may_have_units() {
     );
     refuses(&text.replace("64KiB", "64GiB"), &[], &["limits.value_bytes", "is 68719476736, must be"]);
     refuses(
-        &text.replace("3h", "3 hours"),
+        &text.replace("3h", "3 moons"),
         &[],
-        &["hints.window_ms", "a time such as \"3h\", not \"3 hours\""],
+        &["hints.window_ms", "a time such as \"3h\", not \"3 moons\""],
     );
     refuses(&with("[bootstrap]", "[bootstrap]\npartitions = \"3h\""), &[], &["bootstrap.partitions"]);
 }
