@@ -5,7 +5,7 @@
 //! so connections without a limit would stop the node.
 //!
 //! Rules:
-//! 1. A port has at most as many connections as it has permits.
+//! 1. A port has at most as many connections as it has permits. If their number falls, no connection is closed for that.
 //! 2. A connection is *on trial* until its server keeps it ([`ConnectionPermit::keep`]). The server does so
 //!    when the other end has shown that it speaks the protocol of the port.
 //! 3. When all permits are taken, the oldest connection on trial is closed, and the new one gets its permit. If
@@ -55,8 +55,9 @@ pub struct BoundedListener {
     port: Port,
     permits: Arc<Semaphore>,
     limit: usize,
-    /// The most connections on trial, if the port requires logins.
-    strangers: Option<usize>,
+    /// It is asked for each new connection.
+    wanted_limit: Box<dyn Fn() -> usize + Send + Sync>,
+    requires_logins: bool,
     trials: Arc<Mutex<Trials>>,
     metrics: ProcessMetrics,
     refused_at: Option<Instant>,
@@ -64,31 +65,42 @@ pub struct BoundedListener {
 }
 
 impl BoundedListener {
-    /// Accepts the connections of `listener`, at most `limit` of them at a time.
+    /// Accepts the connections of `listener`, at most as many at a time as `limit` says.
     pub fn new(
         listener: Box<dyn Listener>,
         port: Port,
-        limit: usize,
+        limit: impl Fn() -> usize + Send + Sync + 'static,
         metrics: &ProcessMetrics,
     ) -> BoundedListener {
-        let shown = metrics.connections_limit.get_or_create(&PortLabels { port }).clone();
-        shown.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        BoundedListener {
+        let mut bounded = BoundedListener {
             listener,
             port,
-            permits: Arc::new(Semaphore::new(limit)),
-            limit,
-            strangers: None,
+            permits: Arc::new(Semaphore::new(0)),
+            limit: 0,
+            wanted_limit: Box::new(limit),
+            requires_logins: false,
             trials: Arc::default(),
             metrics: metrics.clone(),
             refused_at: None,
             failed_at: None,
-        }
+        };
+        bounded.follow_limit();
+        bounded
+    }
+
+    /// Permits that are in use can't be taken away, so a later call does that.
+    fn follow_limit(&mut self) {
+        let wanted = (self.wanted_limit)();
+        self.permits.add_permits(wanted.saturating_sub(self.limit));
+        self.limit = self.limit.max(wanted);
+        self.limit -= self.permits.forget_permits(self.limit - wanted);
+        let shown = self.metrics.connections_limit.get_or_create(&PortLabels { port: self.port });
+        shown.set(i64::try_from(wanted).unwrap_or(i64::MAX));
     }
 
     /// The same port, for a server that keeps a connection only after its login.
     pub fn requiring_logins(self) -> BoundedListener {
-        BoundedListener { strangers: Some((self.limit / 4).clamp(1, STRANGER_CONNECTIONS)), ..self }
+        BoundedListener { requires_logins: true, ..self }
     }
 
     /// Waits for the next connection that gets a permit.
@@ -96,6 +108,7 @@ impl BoundedListener {
         loop {
             match self.listener.accept().await {
                 Ok(connection) => {
+                    self.follow_limit();
                     self.make_room_for_stranger().await;
                     if let Some(permit) = self.acquire().await {
                         return self.seat(connection, permit);
@@ -142,7 +155,10 @@ impl BoundedListener {
     }
 
     async fn make_room_for_stranger(&mut self) {
-        let Some(most) = self.strangers else { return };
+        if !self.requires_logins {
+            return;
+        }
+        let most = (self.limit / 4).clamp(1, STRANGER_CONNECTIONS);
         loop {
             {
                 let mut trials = self.trials.lock();
@@ -196,7 +212,7 @@ impl BoundedListener {
         let open = self.metrics.connections.get_or_create(&PortLabels { port: self.port }).clone();
         open.inc();
         let permit = ConnectionPermit { number, since, trials: self.trials.clone() };
-        let has_read = self.strangers.map(|_| false);
+        let has_read = self.requires_logins.then_some(false);
         let seated = Seated {
             stream,
             has_read,

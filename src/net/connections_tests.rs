@@ -3,7 +3,7 @@
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::*;
-use crate::net::samples::port;
+use crate::net::samples::{port, port_following};
 
 async fn open(connect: &mpsc::Sender<DuplexStream>) -> DuplexStream {
     let (near, far) = tokio::io::duplex(64);
@@ -64,4 +64,28 @@ async fn a_new_connection_is_refused_when_all_others_are_kept() {
     drop(kept);
     let _client = open(&connect).await;
     next.await.expect("there is a permit again");
+}
+
+#[tokio::test]
+async fn the_limit_can_rise_and_fall() {
+    let metrics = ProcessMetrics::default();
+    let (limit, wanted) = tokio::sync::watch::channel(1);
+    let (connect, mut port) = port_following(move || *wanted.borrow(), &metrics);
+    let mut kept = Vec::new();
+    for wanted in [1, 2] {
+        limit.send_replace(wanted);
+        let client = open(&connect).await;
+        let connection = port.accept().await;
+        connection.permit.as_ref().expect("it has one").keep();
+        kept.push((client, connection));
+    }
+    assert_eq!(refused(&metrics), 0);
+
+    limit.send_replace(1);
+    kept.pop();
+    let mut late = open(&connect).await;
+    tokio::select! {
+        _ = port.accept() => panic!("the port has its one connection"),
+        read = late.read_u8() => assert!(read.is_err()),
+    }
 }

@@ -25,6 +25,14 @@ impl Listener for Pipes {
 
 /// An HTTP port with `limit` permits, and a channel to which the test sends new connections.
 pub fn port(limit: usize, metrics: &ProcessMetrics) -> (mpsc::Sender<DuplexStream>, BoundedListener) {
+    port_following(move || limit, metrics)
+}
+
+/// The same with a limit that changes.
+pub fn port_following(
+    limit: impl Fn() -> usize + Send + Sync + 'static,
+    metrics: &ProcessMetrics,
+) -> (mpsc::Sender<DuplexStream>, BoundedListener) {
     let (connect, pipes) = mpsc::channel(64);
     (connect, BoundedListener::new(Box::new(Pipes(pipes)), Port::Http, limit, metrics))
 }

@@ -2,7 +2,7 @@
 //!
 //! Each connection takes one open file. If connections could take all of them, the storage could not open its
 //! files any more, and the node would stop. So some files are reserved for the storage, the other nodes and
-//! the HTTP port, and clients get the rest.
+//! the HTTP port, and clients get the rest. The shares follow the number of nodes, because a cluster grows while its nodes run.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -43,21 +43,30 @@ pub struct TooFew {
     needed: u64,
 }
 
-/// Divides `limit` open files, for a node in a cluster of `nodes` nodes.
-pub fn divide(limit: u64, nodes: usize) -> Result<Shares, TooFew> {
-    let others = u64::try_from(nodes.saturating_sub(1)).unwrap_or(u64::MAX);
-    let http = u64::try_from(HTTP_CONNECTIONS).unwrap_or(u64::MAX);
-    let taken = RESERVED + http + PEER_STRANGERS + PER_PEER.saturating_mul(others);
-    let clients = limit.saturating_sub(taken);
-    if clients < CLIENTS_MIN {
-        return Err(TooFew { limit, needed: taken + CLIENTS_MIN });
-    }
+fn others(nodes: usize) -> u64 {
+    nodes.saturating_sub(1) as u64
+}
+
+/// The files that clients can't have.
+fn taken(nodes: usize) -> u64 {
+    RESERVED + HTTP_CONNECTIONS as u64 + PEER_STRANGERS + PER_PEER * others(nodes)
+}
+
+/// Checks that `limit` open files are enough for a node in a cluster of `nodes` nodes.
+pub fn check(limit: u64, nodes: usize) -> Result<(), TooFew> {
+    let needed = taken(nodes) + CLIENTS_MIN;
+    if limit < needed { Err(TooFew { limit, needed }) } else { Ok(()) }
+}
+
+/// Divides `limit` open files. If the cluster has outgrown them, the ports get a part of the reserve.
+pub fn divide(limit: u64, nodes: usize) -> Shares {
+    let clients = limit.saturating_sub(taken(nodes)).max(CLIENTS_MIN);
     let count = |files: u64| usize::try_from(files).unwrap_or(usize::MAX);
-    Ok(Shares {
+    Shares {
         client: count(clients).min(CLIENT_CONNECTIONS),
-        peer: count(PEER_STRANGERS + PER_PEER / 2 * others),
+        peer: count(PEER_STRANGERS + PER_PEER / 2 * others(nodes)),
         http: HTTP_CONNECTIONS,
-    })
+    }
 }
 
 /// How many tables the storage engine may keep open, if the process may have `limit` open files. It always gets half of the
@@ -94,7 +103,7 @@ mod tests {
             (u64::MAX, 3, CLIENT_CONNECTIONS, 36),
         ] {
             let shares = Shares { client, peer, http: HTTP_CONNECTIONS };
-            assert_eq!(divide(limit, nodes), Ok(shares), "{limit} files, {nodes} nodes");
+            assert_eq!(divide(limit, nodes), shares, "{limit} files, {nodes} nodes");
         }
     }
 
@@ -106,11 +115,11 @@ mod tests {
 
     #[test]
     fn too_few_files_are_refused_with_the_number_that_is_needed() {
-        let refused = divide(256, 3).expect_err("too few");
+        let refused = check(256, 3).expect_err("too few");
         assert!(refused.to_string().contains("only 256 open files"), "{refused}");
-        assert!(divide(refused.needed - 1, 3).is_err());
-        assert_eq!(divide(refused.needed, 3).map(|shares| shares.client), Ok(16));
-        assert!(divide(1_024, 1_000).is_err());
+        assert!(check(refused.needed - 1, 3).is_err() && check(refused.needed, 3).is_ok());
+        assert_eq!(divide(refused.needed, 3).client, 16);
+        assert!(check(1_024, 1_000).is_err());
     }
 
     #[test]

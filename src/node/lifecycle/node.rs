@@ -45,7 +45,6 @@ use crate::node::consensus::Consensus;
 use crate::node::hinted::Hints;
 use crate::node::history::History;
 use crate::node::host::env::{Clock as _, ClusterClock, Env};
-use crate::node::host::files;
 use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::bans::LeftBans;
 use crate::node::maintenance::expiry::Expiry;
@@ -141,10 +140,9 @@ impl Node {
         let env = env.with_clock(clock.clone());
         let metrics = Arc::new(Metrics::default());
         let cluster = map.cluster;
-        let shares = files::divide(env.files, map.layout.members.len())?;
-        let ports = servers::bind(&env, config, shares, &metrics).await?;
-        let tasks = Tasks::default();
         let map = watch::Sender::new(Arc::new(map));
+        let ports = servers::bind(&env, config, map.subscribe(), &metrics).await?;
+        let tasks = Tasks::default();
         let is_new = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none();
         let durable_clock = evidence::load(&*storage, config.node.durability)?;
         let committer =

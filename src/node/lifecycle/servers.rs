@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic_health::ServingStatus;
@@ -26,10 +27,11 @@ use crate::net::connections::BoundedListener;
 use crate::net::tls::Tls;
 use crate::node::config::{Config, RedisConfig};
 use crate::node::host::env::Env;
-use crate::node::host::files::Shares;
+use crate::node::host::files::{self, Shares};
 use crate::node::host::tasks::Tasks;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::Peers;
+use crate::ring::layout::ClusterMap;
 use crate::rpc::{link, service};
 use crate::security::login::Mode;
 use crate::telemetry::metrics::Metrics;
@@ -56,32 +58,68 @@ pub struct Ports {
     dynamodb: Option<(BoundedListener, dynamodb::PortSettings)>,
 }
 
-/// Binds the ports.
+/// Which of the optional interfaces get a part of the connections for clients.
+#[derive(Clone, Copy)]
+struct Interfaces {
+    has_http_api: bool,
+    has_redis: bool,
+    has_dynamodb: bool,
+}
+
+impl Interfaces {
+    fn api_permits(self, shares: Shares) -> usize {
+        if self.has_http_api { shares.client / HTTP_API_PART } else { 0 }
+    }
+
+    fn permits(self, shares: Shares, port: Port) -> usize {
+        let redis = if self.has_redis { shares.client / REDIS_PART } else { 0 };
+        let others = shares.client - self.api_permits(shares) - redis;
+        let dynamodb = if self.has_dynamodb { others / DYNAMODB_PART } else { 0 };
+        match port {
+            Port::Client => others - dynamodb,
+            Port::Peer => shares.peer,
+            Port::Http => shares.http + self.api_permits(shares),
+            Port::Redis => redis,
+            Port::Dynamodb => dynamodb,
+        }
+    }
+}
+
+/// Binds the ports. Their limits follow the cluster map.
 pub async fn bind(
     env: &Env,
     config: &Config,
-    shares: Shares,
+    maps: watch::Receiver<Arc<ClusterMap>>,
     metrics: &Metrics,
 ) -> Result<Ports, StartError> {
-    let listen = async |field: &'static str, at: SocketAddr, port: Port, permits: usize| {
+    let files = env.files;
+    files::check(files, maps.borrow().layout.members.len())?;
+    let shares = move || {
+        let map = maps.borrow();
+        // A node that waits for its join asks for the map again and again.
+        files::divide(files, map.layout.members.len() + map.plans.newcomers().count())
+    };
+    let interfaces = Interfaces {
+        has_http_api: config.http.api,
+        has_redis: config.redis.listen.is_some(),
+        has_dynamodb: config.dynamodb.listen.is_some(),
+    };
+    let listen = async |field: &'static str, at: SocketAddr, port: Port| {
         let bound = env.network.listen(at).await;
         let bound = bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?;
-        Ok::<_, StartError>(BoundedListener::new(bound, port, permits, &metrics.process))
+        let shares = shares.clone();
+        let limit = move || interfaces.permits(shares(), port);
+        Ok::<_, StartError>(BoundedListener::new(bound, port, limit, &metrics.process))
     };
-    let api_permits = if config.http.api { shares.client / HTTP_API_PART } else { 0 };
-    let redis_permits = config.redis.listen.map_or(0, |_| shares.client / REDIS_PART);
     let for_clients = |port: BoundedListener| {
         if config.security.mode == Mode::Required { port.requiring_logins() } else { port }
     };
-    let other_permits = shares.client - api_permits - redis_permits;
-    let dynamodb_permits = config.dynamodb.listen.map_or(0, |_| other_permits / DYNAMODB_PART);
-    let client_permits = other_permits - dynamodb_permits;
     let dynamodb = match config.dynamodb.listen {
-        Some(at) => Some(for_clients(listen("dynamodb.listen", at, Port::Dynamodb, dynamodb_permits).await?)),
+        Some(at) => Some(for_clients(listen("dynamodb.listen", at, Port::Dynamodb).await?)),
         None => None,
     };
     let redis = match config.redis.listen {
-        Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis, redis_permits).await?)),
+        Some(at) => Some(for_clients(listen("redis.listen", at, Port::Redis).await?)),
         None => None,
     };
     let dynamodb_settings = dynamodb::PortSettings {
@@ -91,15 +129,15 @@ pub async fn bind(
     };
     Ok(Ports {
         client: for_clients(
-            listen("listen.client", config.listen.client, Port::Client, client_permits).await?,
+            listen("listen.client", config.listen.client, Port::Client).await?,
         ),
         redis: redis.map(|port| (port, config.redis.clone())),
         dynamodb: dynamodb.map(|port| (port, dynamodb_settings)),
         tls: env.tls.clone(),
-        peer: listen("listen.peer", config.listen.peer, Port::Peer, shares.peer).await?,
-        http: listen("listen.http", config.listen.http, Port::Http, shares.http + api_permits).await?,
+        peer: listen("listen.peer", config.listen.peer, Port::Peer).await?,
+        http: listen("listen.http", config.listen.http, Port::Http).await?,
         hosts: OwnHosts::new([config.own_names(), config.http.hosts.clone()].concat()),
-        api_permits,
+        api_permits: interfaces.api_permits(shares()),
     })
 }
 
