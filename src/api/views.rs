@@ -98,6 +98,8 @@ pub struct StatusView {
     pub map_problem: Option<String>,
     /// What an operator should know about TLS and keys.
     pub security_notes: Vec<String>,
+    /// Missing links, badly spread voters, and too few partitions.
+    pub shape_notes: Vec<String>,
     /// The mark of the last backup of each keyspace that has one.
     pub backups: Vec<(String, WallMs)>,
     /// The keyspaces that are closed for a restore.

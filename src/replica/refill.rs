@@ -27,8 +27,8 @@
 //! 5. The node has forgotten which request ids it has seen. For ten minutes after its admission it can't say
 //!    that a request is new, unless the client says that the id was made after the admission.
 //! 6. The node has forgotten how it voted on versions of the cluster map. If the lost disk had version `k`,
-//!    it voted on versions up to `k + 1`. More than half of the members had accepted version `k`, so they had
-//!    version `k - 1` or a later one. More than half of the other members admit this node, so at least one of
+//!    it voted on versions up to `k + 1`. More than half of the voters had accepted version `k`, so they had
+//!    version `k - 1` or a later one. More than half of the other voters admit this node, so at least one of
 //!    them has version `k - 1` or a later one. Hence the node does not vote on the next two versions above
 //!    the newest that these members have. It asks for map versions that change nothing, until those two are
 //!    passed. In a cluster of two every decision needs the other member, which remembers its votes. So there

@@ -36,6 +36,11 @@
 //! 5. If some nodes refuse the directory and none takes it, the node gives up after a while. If a refusal is
 //!    final, it gives up at once.
 //!
+//! **A voter that has lost its disk** learns from the greetings on which maps it may have voted (rule 6 of `src/replica/refill.rs`).
+//! Only the other voters are sure to know that.
+//!
+//! 6. Such a node also waits until more than half of the other *voters* have taken its directory.
+//!
 //! **Being reachable.** A node may reach all others while no other node reaches it, because its address has
 //! changed. Then it gets no writes, and must not report that it is ready (see [`is_reached`]).
 
@@ -85,6 +90,11 @@ pub enum JoiningStep {
 /// half.
 pub fn needed(others: usize) -> usize {
     if others == 0 { 0 } else { others / 2 + 1 }
+}
+
+/// Rule 6.
+pub fn has_heard_voters(other_voters: &[Answer]) -> bool {
+    other_voters.iter().filter(|answer| **answer == Answer::Taken).count() >= needed(other_voters.len())
 }
 
 /// What a starting node knows.

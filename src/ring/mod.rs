@@ -18,7 +18,7 @@
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
 //! a second time. [`aside`] decides whether a node may give up a damaged storage.
-//! [`served`] says which partitions serve clients now, and `votes.rs` whether a next map can be decided. [`history`] says
+//! [`served`] says which partitions serve clients now, `voters.rs` who votes, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
 //! A dropped keyspace is [`kept`] while its log can restore it, unless an operator wants to [`discard`] both.
 //!
@@ -81,4 +81,5 @@ mod tables;
 pub mod transition;
 pub mod upgrade;
 pub mod volumes;
+mod voters;
 mod votes;

@@ -116,6 +116,9 @@ pub struct Brings {
     pub kept_drops: bool,
     /// Whether a change in a history says that its date is in doubt (`src/history/dating.rs`).
     pub doubted_dates: bool,
+    /// Whether the voters are chosen without a change of the nodes (`src/ring/voters.rs`). An older release would let a lost disk vote
+    /// before it has heard from the other voters.
+    pub chosen_voters: bool,
 }
 
 impl ReleaseLevel {
@@ -181,6 +184,7 @@ impl ReleaseLevel {
             distinct_first_attempts: level >= 15,
             kept_drops: level >= 15,
             doubted_dates: level >= 15,
+            chosen_voters: level >= 15,
         }
     }
 }

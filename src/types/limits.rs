@@ -72,9 +72,11 @@ pub const KEYSPACES_MAX: usize = 1_000;
 pub const KEYSPACES_IN_METRICS: usize = 100;
 /// The most nodes in a cluster map.
 pub const NODES_MAX: usize = 1_000;
-/// The most members that vote on cluster maps, after the first change of the cluster's nodes. With nine voters in
-/// three zones, a zone and one more node may fail. More voters would only make each decision slower.
+/// The most members that vote on cluster maps. With nine voters in three zones, a zone and one more node may fail. More voters
+/// would only make each decision slower.
 pub const VOTERS_MAX: usize = 9;
+/// With fewer replicas of partitions for each node, the fullest node can have over an eighth more data than the average.
+pub const REPLICAS_PER_NODE_MIN: usize = 8;
 
 /// The fewest partitions of a cluster. The number must be a power of two.
 pub const PARTITIONS_MIN: u32 = 16;

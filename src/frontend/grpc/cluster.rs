@@ -180,6 +180,7 @@ pub async fn status_of(
         change,
         staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
         security_notes: view.security_notes,
+        shape_notes: view.shape_notes,
         backups: view
             .backups
             .into_iter()

@@ -34,10 +34,13 @@ impl Maps {
     /// Proposes the map after `current`, which must have no founding id, with a new one. The caller looks at the map
     /// afterwards, because the proposal of another node may win, or none.
     async fn propose_id(self: &Arc<Maps>, links: &Arc<Links>, current: &ClusterMap, level: ReleaseLevel) {
-        let next = match current.founded(self.env.random()) {
+        let mut next = match current.founded(self.env.random()) {
             Ok(next) => ClusterMap { level, ..next },
             Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
         };
+        if let Some(voters) = next.due_voters() {
+            next.set_voters(&voters);
+        }
         if let Err(failure) = self.propose_step(links, current, next).await {
             tracing::debug!(?failure, "the founding id is not decided yet");
         }

@@ -18,6 +18,7 @@ use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
 use crate::node::peers::links::{Contact, Links, Neighbour};
 use crate::ring::joining::{self, Answer, JoiningStep, STAND_BY};
+use crate::ring::layout::ClusterMap;
 use crate::rpc::messages::hello::HelloRefusal;
 use crate::types::ids::NodeId;
 
@@ -107,7 +108,10 @@ impl Joining {
                 return Err(outlived);
             }
             let is_not_new = self.maps.refill.is_filling() || self.links.founder().has_survivor();
-            let verdict = joining.judge(waited, is_not_new, &answers);
+            let verdict = match joining.judge(waited, is_not_new, &answers) {
+                JoiningStep::Serve if !has_served && self.lacks_voters(&map, &others) => JoiningStep::Wait,
+                verdict => verdict,
+            };
             match verdict {
                 JoiningStep::Serve => {
                     match founding::step(&self.maps, &self.links, &map, has_served, waited).await? {
@@ -153,6 +157,13 @@ impl Joining {
                 () = sleep(TICK) => {}
             }
         }
+    }
+
+    fn lacks_voters(&self, map: &ClusterMap, others: &[Neighbour]) -> bool {
+        let is_voter = |node: NodeId| map.voters().any(|voter| voter == node);
+        let voters = others.iter().filter(|other| is_voter(other.id));
+        let answers: Vec<Answer> = voters.map(|other| answer_of(&other.contact)).collect();
+        self.maps.refill.is_filling() && is_voter(self.maps.me) && !joining::has_heard_voters(&answers)
     }
 
     /// A node that stands by goes on doing so, unless it founds no cluster. It would otherwise be ready, not ready and ready within

@@ -390,6 +390,12 @@ impl Links {
         map.layout.members.iter().filter(|member| member.id != self.me.node).map(neighbour).collect()
     }
 
+    /// The members with which the last attempt to connect has failed.
+    pub fn unreached(&self) -> BTreeSet<NodeId> {
+        let has_failed = |other: &Neighbour| matches!(other.contact, Contact::Unreachable(_) | Contact::Refused(_));
+        self.neighbours().into_iter().filter(has_failed).map(|other| other.id).collect()
+    }
+
     /// The nodes that have a link to this one. The receiver sees each change.
     pub fn callers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.callers.subscribe()

@@ -1,5 +1,6 @@
 //! Carries a change of the cluster's nodes through. `src/ring/transition/steps.rs` says which cluster map comes next,
-//! by what the nodes report about their copies. The task here asks them, and proposes that map.
+//! by what the nodes report about their copies. The task here asks them, and proposes that map. It also proposes other voters
+//! when they are due (`src/ring/voters.rs`).
 //!
 //! The first voter that can be reached does this. If two nodes do it at once, one map wins, and the other node looks
 //! again. So it does no harm if the nodes disagree on who can be reached.
@@ -100,7 +101,7 @@ impl Stepper {
         let mut maps = self.maps.watch();
         loop {
             let map = maps.borrow_and_update().clone();
-            if map.plans.change.is_none() {
+            if map.plans.change.is_none() && map.due_voters().is_none() {
                 if maps.changed().await.is_err() {
                     return;
                 }
@@ -118,6 +119,10 @@ impl Stepper {
 
     /// Proposes the next map, if there is one. Returns whether one was decided.
     async fn step(&self, map: &ClusterMap) -> bool {
+        if map.plans.change.is_none() {
+            let Some(next) = map.with_due_voters(|node| self.is_up(node)) else { return false };
+            return self.maps.propose_step(&self.links, map, next).await.is_ok();
+        }
         let reports = self.gather(map).await;
         let next = match map.next_step(&reports) {
             Ok(next) => next,

@@ -270,6 +270,9 @@ impl ClusterHandler for NodeService {
             let sizes = standing.sizes(&map).into_iter().filter_map(named).collect();
             let now = self.coordinator.clock.wall();
             let security_notes = posture::notes(&standing.postures(&map), now);
+            let mut shape_notes = standing.link_notes(&map);
+            shape_notes.extend(map.voter_warning());
+            shape_notes.extend(map.partition_warning());
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
                 view.proved = oldest_of(&map, &standing.proved, member.id);
@@ -323,6 +326,7 @@ impl ClusterHandler for NodeService {
                 proved: standing.proved,
                 now,
                 security_notes,
+                shape_notes,
                 release_level: map.level.0,
                 upgrade: self.upgrade_text(&map),
             }

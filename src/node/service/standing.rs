@@ -118,6 +118,17 @@ impl ClusterStanding {
         }
     }
 
+    /// One line for each node that can't connect to others which run. Requests through it can fail, although all nodes are ready.
+    pub fn link_notes(&self, map: &ClusterMap) -> Vec<String> {
+        let note = |(node, standing): (&NodeId, &Standing)| {
+            let running = standing.unreached.iter().filter(|other| self.nodes.contains_key(other));
+            let names: Vec<String> = running.map(|other| map.name_of(*other)).collect();
+            let name = map.name_of(*node);
+            (!names.is_empty()).then(|| format!("{name} has no link to {}: see its log", names.join(", ")))
+        };
+        self.nodes.iter().filter_map(note).collect()
+    }
+
     /// What the nodes that have answered can't do. A node that is not admitted yet does not answer.
     pub fn working(&self, map: &ClusterMap) -> Working {
         let handicaps = |standing: &Standing| Handicaps {
@@ -156,6 +167,7 @@ impl OwnStanding {
         Standing {
             security: Some(Posture { is_beyond_loopback: self.is_beyond_loopback, ..posture }),
             linked: map.layout.members.iter().map(|member| member.id).filter(is_linked).collect(),
+            unreached: self.links.unreached(),
             gaps: Some(gaps),
             damaged,
             abstains: !self.maps.votes(),

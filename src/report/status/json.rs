@@ -149,6 +149,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
         "upgrade": (!status.upgrade.is_empty()).then_some(&status.upgrade),
         "map_problem": (!status.map_problem.is_empty()).then_some(&status.map_problem),
         "security_notes": status.security_notes,
+        "shape_notes": status.shape_notes,
         "refusing": verdict::is_refusing(status),
         "keyspaces": status.keyspaces.iter().map(served).collect::<Vec<_>>(),
         "backups": status.backups.iter().map(backup).collect::<Vec<_>>(),

@@ -125,8 +125,8 @@ pub struct Plans {
     pub staged: Vec<StagedChange>,
     /// The change that is going on, if there is one.
     pub change: Option<Change>,
-    /// The members that do not vote on cluster maps: those that are joining, and those above the greatest number of
-    /// voters.
+    /// The members that do not vote on cluster maps: those that are joining, and those that `src/ring/voters.rs` has not
+    /// chosen.
     pub voteless: BTreeSet<NodeId>,
 }
 

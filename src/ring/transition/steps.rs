@@ -11,7 +11,7 @@
 //! their new numbers, and the new members vote. It waits until more than half of the next voters are up. Otherwise
 //! three nodes that join three others and never start could end with a cluster that decides nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::assignment::Assignment;
 use super::conditions::{Report, may_join, may_retire, must_go_back};
@@ -20,9 +20,9 @@ use super::quorum::Quorum;
 use super::tables::{Owners, Table};
 use crate::ring::layout::ClusterMap;
 use crate::ring::member::Member;
+use crate::ring::voters::choose_voters;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, LayoutVersion, NodeId, PartitionId};
-use crate::types::limits::VOTERS_MAX;
 
 /// What a member knows of the others.
 pub trait Reports {
@@ -55,21 +55,6 @@ struct Surplus {
     now: usize,
     /// How many it had before the change.
     before: usize,
-}
-
-/// The voters among these members: all, or as many as may vote. They are spread over the zones, and present voters
-/// stay.
-pub fn choose_voters(members: &[Member], present: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let mut zones: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
-    for member in members {
-        zones.entry(&member.zone).or_default().push(member);
-    }
-    for members in zones.values_mut() {
-        members.sort_by_key(|member| (!present.contains(&member.id), member.id));
-    }
-    let ranks = 0..zones.values().map(Vec::len).max().unwrap_or(0);
-    let in_turn = ranks.flat_map(|rank| zones.values().filter_map(move |members| members.get(rank)));
-    in_turn.take(VOTERS_MAX).map(|member| member.id).collect()
 }
 
 impl ClusterMap {
@@ -168,9 +153,8 @@ impl ClusterMap {
         if up <= voters.len() / 2 {
             return Ok(None);
         }
-        next.plans.voteless =
-            staying.iter().map(|member| member.id).filter(|id| !voters.contains(id)).collect();
         next.replace_members(staying);
+        next.set_voters(&voters);
         if !change.is_aborted {
             let is_banned = |(id, how): (&NodeId, &Departure)| (*how == Departure::IsBanned).then_some(*id);
             next.banned.extend(change.leaving.iter().filter_map(is_banned));

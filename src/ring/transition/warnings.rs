@@ -1,11 +1,15 @@
-//! Warns operators of plans that can be carried out, but with which the cluster survives fewer failures.
+//! Warns operators of plans that can be carried out, but with which the cluster survives fewer failures or is filled unevenly.
 
 use std::collections::BTreeSet;
 
 use crate::ring::layout::ClusterMap;
 use crate::ring::transition::quorum::Quorum;
 use crate::types::ids::{KeyspaceId, NodeId};
+use crate::types::limits::REPLICAS_PER_NODE_MIN;
 use crate::types::policy::Keyspace;
+
+/// The replicas of a key in most keyspaces.
+const USUAL_N: usize = 3;
 
 impl ClusterMap {
     /// Warns if a zone goes away, so that replicas of a key must share a zone that had zones of their own in this
@@ -32,6 +36,20 @@ impl ClusterMap {
             replicas(most),
             most.name
         ))
+    }
+
+    /// Warns if the members that stay have so few partitions each that these can't be shared evenly.
+    pub fn partition_warning(&self) -> Option<String> {
+        let leaving = self.plans.change.as_ref().map_or(0, |change| change.leaving.len());
+        let nodes = self.layout.members.len() - leaving;
+        let partitions = self.partitions.count();
+        let is_few = (partitions as usize) * USUAL_N < REPLICAS_PER_NODE_MIN * nodes;
+        is_few.then(|| {
+            format!(
+                "{partitions} partitions are too few for {nodes} nodes, so some nodes get much more data than others. \
+                 Only a new cluster can have more `bootstrap.partitions`"
+            )
+        })
     }
 
     /// Warns of each keyspace that gets several replicas, and for which all of them must answer a request. Then one node
@@ -70,6 +88,11 @@ mod tests {
         map.layout.members[3].zone = "z3".into();
         let found = warning(&map, 2).expect("a warning");
         assert!(found.starts_with("2 zones would be left for the 3 replicas"), "{found}");
+    }
+
+    #[test]
+    fn sixteen_partitions_are_too_few_for_seven_nodes() {
+        assert_eq!([6, 7].map(|nodes| map(nodes).partition_warning().is_some()), [false, true]);
     }
 
     #[test]

@@ -269,6 +269,8 @@ pub struct Standing {
     pub security: Option<Posture>,
     /// The nodes to which it has a working link. Empty from releases below level 5.
     pub linked: BTreeSet<NodeId>,
+    /// The members to which it can't connect. One that is only silent is in neither list. Empty from releases below level 15.
+    pub unreached: BTreeSet<NodeId>,
     /// `None` from releases below level 14.
     pub trends: Option<Trends>,
     /// Empty from releases below level 14.
@@ -351,6 +353,7 @@ impl PeerRequest for AskStanding {
             damaged: (!answer.damaged.is_empty()).then(|| write_gaps(answer.damaged)),
             abstains: answer.abstains,
             linked: answer.linked.into_iter().map(|node| node.0).collect(),
+            unreached: answer.unreached.into_iter().map(|node| node.0).collect(),
             security: answer.security.map(reports::security),
             trends: answer.trends.map(reports::trends),
             holdings: answer.holdings.into_iter().map(write_holding).collect(),
@@ -386,6 +389,7 @@ impl PeerRequest for AskStanding {
         };
         Some(Standing {
             linked: told.linked.into_iter().map(NodeId).collect(),
+            unreached: told.unreached.into_iter().map(NodeId).collect(),
             proved: told.proved_ms.into_iter().map(WallMs).collect(),
             refill: told.refill.map(refill),
             damage: told.damage.map(damage),

@@ -340,6 +340,7 @@ fn requests_for_operators_arrive() {
         holdings: [(KeyspaceId(2), crate::types::sizes::Holding { partitions: 5, size })].into(),
         history_lags: [(crate::types::ids::LogId(4), std::time::Duration::from_secs(3))].into(),
         linked: [NodeId(7)].into(),
+        unreached: [NodeId(8)].into(),
         damaged: [gaps[1].clone()].into(),
         gaps: Some(gaps.into()),
         abstains: true,
