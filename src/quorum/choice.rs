@@ -13,6 +13,8 @@
 //! 5. Reads that begin almost at the same time form a *burst*. They ask the same replica, so that their peer requests
 //!    and their answers each fit into one message. During the burst these reads do not count as waiting in rule 1.
 //!    Otherwise each of them would send the next one to another replica.
+//! 6. The rules 1 to 3 concern only the part of a latency that is beyond the replica's distance (`distance.rs`). The distance is added
+//!    to the score as it is. It does not improve with time, and requests that are only on their way don't wait at the replica.
 //!
 //! Invariants:
 //! 1. For each request, the number of waiting requests of its replica goes up once and down once.
@@ -23,6 +25,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
+use super::distance::Distances;
 use crate::types::ids::NodeId;
 use crate::types::limits::{HEDGE_AFTER, HEDGE_AFTER_MIN, HEDGES_AT_ONCE, READS_PER_HEDGE};
 use crate::types::time::Mono;
@@ -71,8 +74,8 @@ struct Peer {
     /// The latencies of the replica in the current window of time and in the one before, in microseconds.
     latencies: [Histogram<u32>; 2],
     window_since: Mono,
-    /// The time within which the replica gives 99 % of its answers.
-    usual: Duration,
+    /// The time within which the replica gives 99 % of its answers, if it has given enough.
+    usual: Option<Duration>,
 }
 
 impl Peer {
@@ -85,7 +88,7 @@ impl Peer {
             heard: now,
             latencies: [histogram(), histogram()],
             window_since: now,
-            usual: HEDGE_AFTER,
+            usual: None,
         }
     }
 
@@ -94,14 +97,16 @@ impl Peer {
         if now < self.burst_ends && self.burst_reads < BURST_READS { self.burst_reads } else { 0 }
     }
 
-    /// The score of the replica. A replica with a lower score will probably answer sooner.
+    /// The score of the replica without its distance. A replica with a lower score will probably answer sooner.
     #[allow(clippy::cast_precision_loss, reason = "microseconds, far below 2^52")]
-    fn score(&self, now: Mono) -> f64 {
+    fn score(&self, now: Mono, distance_us: f64) -> f64 {
         let idle = now.micros_since(self.heard) as f64 / HALF_LIFE_US;
-        let waiting = f64::from(self.waiting.saturating_sub(self.burst(now))) + 1.0;
+        let rest_us = (self.average_us - distance_us).max(1.0);
+        let share_at_replica = rest_us / (rest_us + distance_us);
+        let waiting = f64::from(self.waiting.saturating_sub(self.burst(now))) * share_at_replica + 1.0;
         // While requests wait at the replica, its average latency must not improve with time, because the
         // replica may be stuck.
-        let average = if self.waiting == 0 { self.average_us * 0.5f64.powf(idle) } else { self.average_us };
+        let average = if self.waiting == 0 { rest_us * 0.5f64.powf(idle) } else { rest_us };
         average.max(1.0) * waiting
     }
 
@@ -122,7 +127,7 @@ impl Peer {
         if self.latencies[0].len().is_multiple_of(ANSWERS_EACH) {
             let busiest = self.latencies.iter().max_by_key(|latencies| latencies.len());
             if let Some(latencies) = busiest.filter(|latencies| latencies.len() >= ANSWERS_MIN) {
-                self.usual = Duration::from_micros(latencies.value_at_quantile(0.99));
+                self.usual = Some(Duration::from_micros(latencies.value_at_quantile(0.99)));
             }
         }
     }
@@ -132,6 +137,7 @@ impl Peer {
 #[derive(Debug, Clone)]
 pub struct Choice {
     peers: BTreeMap<NodeId, Peer>,
+    distances: Distances,
     turn: usize,
     /// The number of hedges (additional requests because a replica is slow) that are allowed now, multiplied
     /// by [`READS_PER_HEDGE`].
@@ -140,11 +146,20 @@ pub struct Choice {
 
 impl Default for Choice {
     fn default() -> Choice {
-        Choice { peers: BTreeMap::new(), turn: 0, budget: HEDGES_AT_ONCE * READS_PER_HEDGE }
+        Choice {
+            peers: BTreeMap::new(),
+            distances: Distances::default(),
+            turn: 0,
+            budget: HEDGES_AT_ONCE * READS_PER_HEDGE,
+        }
     }
 }
 
 impl Choice {
+    pub fn set_distances(&mut self, distances: Distances) {
+        self.distances = distances;
+    }
+
     /// Sorts replicas into the order in which to ask them. It is called once for each read. Each call also
     /// adds a fraction of a hedge to the budget for hedges.
     pub fn order(&mut self, now: Mono, replicas: &mut [NodeId]) {
@@ -156,10 +171,14 @@ impl Choice {
         replicas.rotate_left(self.turn % replicas.len());
         replicas.sort_by_key(|node| {
             let peer = self.peers.get(node);
+            let distance_us = self.distances.of(*node).as_secs_f64() * 1e6;
+            let score = peer.map_or(UNKNOWN_US, |peer| peer.score(now, distance_us));
             #[allow(clippy::cast_possible_truncation, reason = "a logarithm of at most 40 or so")]
-            let class = peer.map_or(UNKNOWN_US, |peer| peer.score(now)).log(ABOUT_EQUAL).floor() as i32;
+            let class = score.log(ABOUT_EQUAL).floor() as i32;
+            // The bits of positive floats have the order of their values.
+            let rounded = (distance_us + ABOUT_EQUAL.powi(class)).to_bits();
             let needs_new_message = peer.is_none_or(|peer| peer.burst(now) == 0);
-            (class, needs_new_message)
+            (rounded, needs_new_message)
         });
     }
 
@@ -170,8 +189,11 @@ impl Choice {
 
     /// How long the replicas in `asked` may be silent before another one is asked too.
     pub fn patience(&self, asked: &[NodeId]) -> Duration {
-        let usual = asked.iter().filter_map(|node| self.peers.get(node)).map(|peer| peer.usual).max();
-        usual.unwrap_or(HEDGE_AFTER).clamp(HEDGE_AFTER_MIN, HEDGE_AFTER)
+        let distance = self.distances.farthest(asked);
+        let longest = HEDGE_AFTER + 2 * distance;
+        let known = asked.iter().filter_map(|node| self.peers.get(node));
+        let usual = known.map(|peer| peer.usual.unwrap_or(longest)).max();
+        usual.unwrap_or(longest).clamp(HEDGE_AFTER_MIN + distance, longest)
     }
 
     /// Takes one hedge (an additional request because a replica is slow) from the budget. Returns false if
@@ -264,6 +286,20 @@ mod tests {
         let mut choice = Choice::default();
         let [a, b] = reads(&mut choice, 0, 1_000, |_| 500);
         assert!(a.abs_diff(b) < 100, "{a} and {b}");
+    }
+
+    #[test]
+    fn a_far_replica_is_asked_only_when_the_near_one_is_slower() {
+        let mut choice = Choice::default();
+        let mut distances = Distances::default();
+        distances.set(A, Duration::from_millis(150));
+        distances.set(B, Duration::from_millis(220));
+        choice.set_distances(distances);
+        let took = |near_us| move |node| if node == A { near_us } else { 222_000 };
+        assert_eq!(reads(&mut choice, 0, 5_000, took(152_000)), [5_000, 0]);
+        assert!(choice.patience(&[B]) > Duration::from_millis(220));
+        let [near, far] = reads(&mut choice, 6_000, 5_000, took(400_000));
+        assert!(far > 4 * near, "{near} and {far}");
     }
 
     #[test]

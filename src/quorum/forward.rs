@@ -5,7 +5,7 @@
 //! what the client is told if no answer comes.
 //!
 //! Rules, each with a script in `scripts/forward_*.txt`:
-//! 1. The home replicas are asked in the order of the preference list, one at a time. Nodes that can't be
+//! 1. The home replicas are asked in the order of the plan, one at a time. Nodes that can't be
 //!    reached are left out.
 //! 2. A write without a request id is sent to one node only, and has all the time that is left. If no answer
 //!    comes, it may have been applied, and a second attempt might apply it twice.
@@ -15,6 +15,8 @@
 //! 4. If a node has surely not applied the write, and another one may do better, the next one is asked.
 //! 5. If any attempt may have been applied, the outcome of the whole is in doubt, whatever later attempts
 //!    say.
+//! 6. A slow node is not a dead one. Unless the write is sloppy, a silent node is *passed over* only for one that is not silent, and
+//!    is asked again if all others fail. Otherwise a stall of a moment would fail a write that has seconds left.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,7 +25,7 @@ use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::types::error::Failure;
 use crate::types::ids::NodeId;
-use crate::types::time::Mono;
+use crate::types::time::{Mono, millis};
 
 /// How long a node may be silent before the next one is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +42,7 @@ pub enum Patience {
 /// How long a node may be silent with a sloppy write before the next one is asked, in milliseconds. A healthy
 /// node answers sooner, and users hardly notice the delay.
 const A_WHILE_MS: u64 = 400;
-/// The time that a message needs to another node and back, in milliseconds.
+/// The time that a message needs to a near node and back, in milliseconds.
 const MARGIN_MS: u64 = 100;
 const _: () = assert!(MARGIN_MS < A_WHILE_MS, "a node that gets a forwarded write has time for it");
 
@@ -58,12 +60,14 @@ impl Patience {
 /// What the machine needs to know when a write is forwarded.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The home replicas of the key, in the order of the preference list.
+    /// The home replicas of the key. They are in the order of the preference list, unless a nearer one may coordinate.
     pub homes: Vec<NodeId>,
     /// When the client must have its answer.
     pub deadline: Mono,
     /// How long a node may be silent before the next one is asked.
     pub patience: Patience,
+    /// That of the farthest home replica (`distance.rs`).
+    pub distance: Duration,
 }
 
 /// What can happen to a forwarded write.
@@ -77,6 +81,8 @@ pub enum Event {
     Failed(Box<Failure>),
     /// The node that was asked gave no answer: its time is over, or the connection broke.
     Silent,
+    /// The node that was asked has become silent, and [`Forward::may_pass_over`] it.
+    PassedOver,
 }
 
 /// What the machine asks its driver to do.
@@ -117,6 +123,7 @@ pub struct Forward {
     left: VecDeque<NodeId>,
     deadline: Mono,
     patience: Patience,
+    distance_ms: u64,
     asked: Option<NodeId>,
     /// The last node that was asked and gave no answer. It may have applied the write.
     silent: Option<NodeId>,
@@ -128,9 +135,28 @@ pub struct Forward {
 impl Forward {
     /// The state of a write that was not sent to any node yet.
     pub fn new(plan: Plan) -> Forward {
-        let Plan { homes, deadline, patience } = plan;
+        let Plan { homes, deadline, patience, distance } = plan;
         let left = homes.into();
-        Forward { left, deadline, patience, asked: None, silent: None, failure: None, is_over: false }
+        let distance_ms = millis(distance);
+        Forward {
+            left,
+            deadline,
+            patience,
+            distance_ms,
+            asked: None,
+            silent: None,
+            failure: None,
+            is_over: false,
+        }
+    }
+
+    /// Whether the driver may stop waiting for the node that was asked, if that one is silent (rule 6).
+    pub fn may_pass_over(&self, is_silent: impl Fn(NodeId) -> bool) -> bool {
+        match self.patience {
+            Patience::AllTheTime => false,
+            Patience::HalfOfIt => self.left.iter().any(|node| !is_silent(*node)),
+            Patience::AWhile => true,
+        }
     }
 
     fn finish(&mut self, outcome: ForwardOutcome, effects: &mut Vec<Effect>) {
@@ -154,12 +180,12 @@ impl Forward {
         let wait_ms = match self.patience {
             Patience::AllTheTime => left_ms,
             Patience::HalfOfIt => left_ms / 2,
-            Patience::AWhile => (left_ms / 2).min(A_WHILE_MS),
+            Patience::AWhile => (left_ms / 2).min(A_WHILE_MS + 4 * self.distance_ms),
         };
         // If another node may be asked later, this node must have stopped working on the write by then.
         let timeout_ms = match self.patience {
             Patience::AllTheTime => left_ms,
-            _ => wait_ms - (wait_ms / 4).min(MARGIN_MS),
+            _ => wait_ms - (wait_ms / 4).min(MARGIN_MS + self.distance_ms),
         };
         assert!(timeout_ms <= wait_ms, "the write may go to the next node while this one still works on it");
         self.asked = Some(to);
@@ -184,8 +210,11 @@ impl Machine for Forward {
                 let failure = if self.silent.is_some() { Box::new(failure.in_doubt()) } else { failure };
                 return self.finish(ForwardOutcome::Failed(failure), effects);
             }
-            Event::Silent => {
+            Event::Silent | Event::PassedOver => {
                 let asked = self.asked.expect("only a node that was asked can be silent");
+                if event == Event::PassedOver && self.patience == Patience::HalfOfIt {
+                    self.left.push_back(asked);
+                }
                 if self.patience != Patience::AllTheTime {
                     self.silent = Some(asked);
                 } else if !canary::is_on(Canary::ForwardRetried) {
@@ -200,8 +229,8 @@ impl Machine for Forward {
         let was_sent_twice = self.silent.is_some() && self.patience == Patience::AllTheTime;
         assert!(!was_sent_twice, "a write without a request id is sent to no second node");
         assert!(
-            self.asked.is_none_or(|asked| !self.left.contains(&asked)),
-            "a node gets the write only once"
+            self.is_over || self.asked.is_none_or(|asked| !self.left.contains(&asked)),
+            "a node that has answered would get the write again"
         );
     }
 }

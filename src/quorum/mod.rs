@@ -15,7 +15,7 @@
 //! Both count answers with a [`tally`], which says whether the quorum is met, still possible, or impossible.
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
 //! many requests a node accepts at a time. [`silence`] notices a node that stands still, so that writes go to another
-//! one. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write without offers.
+//! one, and [`distance`] how far away a node is. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write without offers.
 //! [`lease`] says how long their answers hold. A [`query`] finds keys through an index. A [`transaction`] changes several [`cas`] keys together,
 //! and [`whole`] keeps a backup from splitting one.
 //!
@@ -23,7 +23,7 @@
 //! order. Each rule of a machine has a golden script in `scripts`, whose first line states the rule.
 //!
 //! Caveats:
-//! - Scans don't ask fallbacks. So a scan does not see a sloppy write until its hints have been delivered to
+//! - Only the scan of one partition key asks fallbacks. Any other scan does not see a sloppy write until its hints have been delivered to
 //!   the home replicas.
 //! - With `2 r <= n` a read writes back only to the replicas that it asked. A later read may ask others and
 //!   return something older.
@@ -31,6 +31,7 @@
 pub mod cas;
 pub mod choice;
 pub mod consent;
+pub mod distance;
 pub mod forward;
 pub mod inquiry;
 pub mod lease;

@@ -119,6 +119,10 @@ pub struct Brings {
     /// Whether the voters are chosen without a change of the nodes (`src/ring/voters.rs`). An older release would let a lost disk vote
     /// before it has heard from the other voters.
     pub chosen_voters: bool,
+    /// Whether a node can send a `cas` command as a guest, or as a yielded one (rules 20 and 21 of `src/quorum/cas/mod.rs`).
+    pub guests: bool,
+    /// Whether a hash picks the filer of each shard. With two ways to pick it, a shard might have no usual filer.
+    pub spread_filers: bool,
 }
 
 impl ReleaseLevel {
@@ -185,6 +189,8 @@ impl ReleaseLevel {
             kept_drops: level >= 15,
             doubted_dates: level >= 15,
             chosen_voters: level >= 15,
+            guests: level >= 15,
+            spread_filers: level >= 15,
         }
     }
 }

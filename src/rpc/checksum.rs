@@ -66,6 +66,7 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
                 | operation::Kind::AskRunner(body)
                 | operation::Kind::FileChanges(body)
                 | operation::Kind::Propose(body)
+                | operation::Kind::ProposeAs(body)
                 | operation::Kind::ListJournal(body)
                 | operation::Kind::FetchListed(body)
                 | operation::Kind::BackupMarks(body)

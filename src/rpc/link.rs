@@ -49,6 +49,7 @@ use crate::net::transport::{Connection, Network};
 use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
 use crate::proto::{self, operation, peer_client::PeerClient};
 use crate::quorum::consent;
+use crate::quorum::distance::RoundTrips;
 use crate::quorum::silence::{Judgement, Silence};
 use crate::replica::fetch::Have;
 use crate::ring::release::{Disagreement, ReleaseLevel};
@@ -85,6 +86,7 @@ struct OpenRequest {
 struct InFlight {
     requests: BTreeMap<u64, OpenRequest>,
     silence: Silence,
+    round_trips: RoundTrips,
 }
 
 struct Shared {
@@ -168,7 +170,8 @@ fn operation_bytes(operation: &proto::Operation) -> usize {
         Some(
             operation::Kind::Accept(body)
             | operation::Kind::AcceptAnnexed(body)
-            | operation::Kind::Propose(body),
+            | operation::Kind::Propose(body)
+            | operation::Kind::ProposeAs(body),
         ) => body.len(),
         Some(operation::Kind::Forward(forward)) => prost::Message::encoded_len(forward),
         _ => 0,
@@ -322,7 +325,9 @@ impl PeerLink {
         let is_there = move |heard: Heard<()>| {
             if heard.answer.is_ok() {
                 let took = Duration::from_micros(shared.now().micros_since(now));
-                shared.in_flight.lock().silence.is_there(shared.now(), took);
+                let mut in_flight = shared.in_flight.lock();
+                in_flight.silence.is_there(shared.now(), took);
+                in_flight.round_trips.add(took);
             }
         };
         // A link that is full or down needs no further request.
@@ -332,6 +337,15 @@ impl PeerLink {
     /// The shortest time that the other node lately took to say that it is there.
     pub fn usual_answer_time(&self) -> Option<Duration> {
         self.shared.in_flight.lock().silence.usual()
+    }
+
+    /// See `src/quorum/distance.rs`. While it is unknown, each call measures a round trip, unless that was just done.
+    pub fn distance(&self) -> Option<Duration> {
+        let distance = self.shared.in_flight.lock().round_trips.distance();
+        if distance.is_none() {
+            self.is_silent();
+        }
+        distance
     }
 
     /// Notes that a message has come, after its answers were handed over.

@@ -2613,6 +2613,10 @@ pub struct StatusResponse {
     /// Not set by releases below level 14.
     #[prost(message, optional, tag = "21")]
     pub histories: ::core::option::Option<HistoriesStatus>,
+    /// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
+    /// too few partitions.
+    #[prost(string, repeated, tag = "22")]
+    pub shape_notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoriesStatus {

@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 94, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -245,6 +245,9 @@ pub mod operation {
         /// From level 14 on: tells the filer of a shard which keys have changes. src/rpc/messages/filing.rs encodes the body.
         #[prost(bytes, tag = "93")]
         FileChanges(::prost::bytes::Bytes),
+        /// From level 15 on: a `propose` for a guest, or for a write that another coordinator has yielded.
+        #[prost(bytes, tag = "94")]
+        ProposeAs(::prost::bytes::Bytes),
         /// Not used, and refused: offers travel in `Operations.frame`.
         #[prost(message, tag = "44")]
         Offer(super::Offer),
@@ -664,7 +667,7 @@ pub mod answer {
         /// How many records were deleted.
         #[prost(uint32, tag = "31")]
         PurgedDead(u32),
-        /// To `prepare`, `accept`, `propose`, `fence`, `accept_annexed`, `ask_annexes` and `ask_runner`.
+        /// To `prepare`, `accept`, `propose`, `propose_as`, `fence`, `accept_annexed`, `ask_annexes` and `ask_runner`.
         #[prost(bytes, tag = "40")]
         Cas(::prost::bytes::Bytes),
         /// Not used: votes travel in `Answers.frame`.
@@ -807,6 +810,9 @@ pub struct Proofs {
     /// Only the histories that lag.
     #[prost(message, repeated, tag = "16")]
     pub history_lags: ::prost::alloc::vec::Vec<HistoryLag>,
+    /// The ids of the members to which this node can't connect. Not set by releases below level 15.
+    #[prost(uint64, repeated, tag = "17")]
+    pub unreached: ::prost::alloc::vec::Vec<u64>,
 }
 /// The age of the oldest change that a node stores in an outbox of one history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

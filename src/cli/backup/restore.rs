@@ -498,9 +498,7 @@ impl Report {
             output::print_line(format!("Restored to exactly {at}, from saved changes: {names}."))?;
         }
         if let Some(ms) = self.exact_within_ms() {
-            output::print_line(format!(
-                "That time is exact within {ms} ms."
-            ))?;
+            output::print_line(format!("That time is exact within {ms} ms."))?;
         }
         if self.keyspaces.iter().any(|(to, _)| to.saved.changes.is_some())
             && let Some(names) = self.names(|to| to.exact.is_none())

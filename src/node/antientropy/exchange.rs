@@ -74,7 +74,7 @@ impl From<AskError> for Broken {
     fn from(error: AskError) -> Broken {
         match error {
             AskError::NotSent(_) | AskError::Lost => Broken::Silent,
-            AskError::Late => Broken::Late,
+            AskError::Late | AskError::Silent => Broken::Late,
             AskError::Nonsense => Broken::Nonsense,
             AskError::Refused(refusal) if refusal.reason == Reason::Taken => Broken::Taken,
             AskError::Refused(refusal) => Broken::Refused(refusal.message),

@@ -25,8 +25,8 @@ use crate::types::error::Cause;
 use crate::types::ids::{Nonce, TreeId};
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::version::cas::version::{BallotNumber, CasBallot};
-use crate::version::codec;
 use crate::version::record::Record;
+use crate::version::{codec, large};
 
 /// This node as a replica of `cas` keys.
 pub struct Acceptor {
@@ -108,6 +108,18 @@ impl Acceptor {
             }
             Some(Err(_)) => false,
         }
+    }
+
+    /// Whether this process has made the key's newest version that this replica has.
+    pub fn has_written_last(&self, storage_key: &[u8]) -> bool {
+        let is_own = |copy: Copy| {
+            let record = large::sharing(&copy.bytes, || codec::decode_record(&copy.bytes));
+            record.is_ok_and(|record| {
+                record.cas().is_ok_and(|version| version.receipts.is_made_by(self.process))
+            })
+        };
+        let found = self.committer.read_cached(|storage| fetch_for_get(storage, storage_key));
+        found.and_then(Result::ok).flatten().is_some_and(is_own)
     }
 
     /// When this returns, each vote at or below `number` is on the disk, or will never be given.

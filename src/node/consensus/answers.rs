@@ -2,6 +2,7 @@
 //! (`src/version/cas/annex.rs`). The coordinator of a repeat finds only a receipt, or not even that on a busy key.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -95,23 +96,25 @@ impl Consensus {
             return Ok(own);
         }
         let left = Duration::from_micros(deadline.micros_since(self.acceptor.clock.mono()));
+        let heard = AtomicU8::new(route.homes.contains(&self.me).into());
+        let has_majority = || heard.load(Ordering::Relaxed) >= route.replicas.owners.quorum.usual().w;
         let mut answers = FuturesUnordered::new();
         for node in route.homes.iter().filter(|node| **node != self.me) {
             answers.push(self.links.ask_unless_silent(
                 *node,
                 AskAnnexes { keyspace, key: key.clone(), topic },
                 left,
+                has_majority,
             ));
         }
-        let mut heard = u8::from(route.homes.contains(&self.me));
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(Some(result)) => return Ok(Some(result)),
-                Ok(None) => heard += 1,
+                Ok(None) => _ = heard.fetch_add(1, Ordering::Relaxed),
                 Err(_) => {}
             }
         }
-        if heard < route.replicas.owners.quorum.usual().w {
+        if !has_majority() {
             return Err(self.no_majority(route, Applied::No));
         }
         Ok(None)

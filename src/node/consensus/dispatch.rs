@@ -1,5 +1,5 @@
-//! Brings a command to the first home replica of its key that can be reached, so that coordinators seldom compete. Nobody competes
-//! for a quiet key, so any home replica coordinates its write. Holds and releases always go to the first, where the writes wait for them.
+//! Brings a command to the first home replica of its key that can be reached, so that coordinators seldom compete. Writes wait
+//! there for holds to end. A first attempt may be the guest of another home replica before (`guests.rs`).
 //! `src/quorum/forward.rs` decides when the next one is asked.
 //!
 //! Invariant: once an attempt of a write may have taken effect, later ones are marked as repeats, and no failure says "not applied".
@@ -10,11 +10,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::Consensus;
+use super::queues::Undecided;
 use crate::machine::Machine as _;
 use crate::node::host::trace::Trace;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
-use crate::quorum::cas::messages::Decision;
+use crate::quorum::cas::messages::{Arrival, Decision};
 use crate::quorum::forward::{Effect, Event, Forward, ForwardOutcome, Patience, Plan};
 use crate::ring::route::Route;
 use crate::rpc::messages::Reason;
@@ -89,6 +90,30 @@ impl Consensus {
         }
     }
 
+    /// Runs a command that another node has sent here.
+    pub async fn run_for_peer(
+        self: &Arc<Self>,
+        route: &Route,
+        key: StoredKey,
+        command: Command,
+        arrival: Arrival,
+        deadline: Mono,
+    ) -> Result<Decision, Failure> {
+        if arrival != Arrival::Guest {
+            return self.coordinate(route, key, command, arrival, deadline).await.map_err(|why| match why {
+                Undecided::Failed(failure) => failure,
+                Undecided::Yielded(_) => unreachable!("only a guest is yielded"),
+            });
+        }
+        let mut is_in_doubt = false;
+        let decision = Box::pin(self.dispatch(route, &key.key, &command, &mut is_in_doubt, deadline)).await?;
+        // The sender would take an obstacle for a proof that no attempt can still take effect.
+        if is_in_doubt && decision.result.outcome.is_err() {
+            return Err(self.no_majority(route, Applied::Maybe));
+        }
+        Ok(decision)
+    }
+
     /// Reads keys of one partition through their coordinator, so that each has a decided version that has not expired. The results
     /// come in any order, each with the tag of its key.
     pub async fn settle<T: Send + 'static>(
@@ -127,21 +152,23 @@ impl Consensus {
             homes.sort_by_cached_key(|node| self.links.is_silent(*node));
         }
         let stored_key = StoredKey::new(route.partition, route.keyspace.id, key.clone());
-        if let Some(own @ 1..) = homes.iter().position(|node| *node == self.me)
-            && matches!(&command, Command::Write(write) if write.attempt.droppable().is_some() && !*is_in_doubt)
-            && self.acceptor.is_quiet(&stored_key.storage_key)
-            && self.may_vote_quickly(route)
-            && !self.acceptor.refill.lacks(route.tree())
-        {
-            homes[..=own].rotate_right(1);
+        let mut next_arrival = Arrival::Usual;
+        if !*is_in_doubt && let Some(host) = self.host_of(route, &stored_key.storage_key, &command, &homes) {
+            homes[..=host].rotate_right(1);
+            next_arrival = Arrival::Guest;
         }
-        let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt });
+        let distance = self.links.distances().farthest(&homes);
+        let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt, distance });
         let mut refusals = Refusals::default();
         let mut effects = Vec::new();
         let mut event = Event::Start;
         loop {
             machine.checked_step(clock.mono(), event, &mut effects);
-            let (to, wait, timeout) = match effects.pop().expect("a command is sent, or it has an outcome") {
+            let arrival = std::mem::replace(&mut next_arrival, Arrival::Usual);
+            let effect = effects.pop().expect("a command is sent, or it has an outcome");
+            let is_yielded = matches!(arrival, Arrival::Yielded(_));
+            *is_in_doubt |= is_yielded && matches!(effect, Effect::Finish(_));
+            let (to, wait, timeout) = match effect {
                 Effect::Send { to, wait, timeout } => (to, wait, timeout),
                 Effect::Finish(ForwardOutcome::Failed(failure)) => return Err(*failure),
                 Effect::Finish(ForwardOutcome::Unknown(node)) => {
@@ -156,23 +183,37 @@ impl Consensus {
                 write.attempt.is_first &= !*is_in_doubt;
             }
             let answer = if to == self.me {
-                Ok(self.coordinate(route, stored_key.clone(), command.clone(), deadline).await)
+                match self.coordinate(route, stored_key.clone(), command.clone(), arrival, deadline).await {
+                    Ok(decision) => return Ok(decision),
+                    Err(Undecided::Failed(failure)) => Ok(Err(failure)),
+                    Err(Undecided::Yielded(sent_in)) => {
+                        match sent_in {
+                            Some(serial) if route.map.level.brings().guests => {
+                                next_arrival = Arrival::Yielded(serial)
+                            }
+                            // An older release can take it only as a repeat.
+                            Some(_) => *is_in_doubt = true,
+                            None => {}
+                        }
+                        event = Event::NotTaken;
+                        continue;
+                    }
+                }
             } else {
                 self.acceptor.metrics.forwarded.inc();
                 let request = Propose {
                     keyspace: route.keyspace.id,
                     key: key.clone(),
                     command: command.clone(),
+                    arrival,
                     timeout,
                 };
                 let request = BasedOn { owners: route.owners(), request };
                 let trace = Trace::current();
                 trace.begin(Stage::Coordinator(to), clock.mono());
-                let answer = if is_patient {
-                    Box::pin(self.links.ask(to, request, wait)).await
-                } else {
-                    Box::pin(self.links.ask_unless_silent(to, request, wait)).await
-                };
+                let may_pass_over =
+                    || !is_patient && machine.may_pass_over(|node| self.links.is_silent(node));
+                let answer = Box::pin(self.links.ask_unless_silent(to, request, wait, may_pass_over)).await;
                 trace.end(Stage::Coordinator(to), clock.mono(), answer.is_ok());
                 answer
             };
@@ -184,6 +225,7 @@ impl Consensus {
                     Event::Silent
                 }
                 Ok(Err(failure)) => Event::Failed(Box::new(failure)),
+                Err(AskError::Silent) => Event::PassedOver,
                 Err(AskError::Late | AskError::Lost | AskError::Nonsense) => Event::Silent,
                 Err(error @ (AskError::NotSent(_) | AskError::Refused(_))) => {
                     if matches!(&error, AskError::Refused(refusal) if refusal.reason == Reason::OwnersChanged)
@@ -194,7 +236,8 @@ impl Consensus {
                     Event::NotTaken
                 }
             };
-            *is_in_doubt |= event == Event::Silent;
+            // A yielded write that its next coordinator has not decided goes on as a repeat.
+            *is_in_doubt |= is_yielded || matches!(event, Event::Silent | Event::PassedOver);
         }
     }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::Consensus;
-use super::queues::{Added, Claim, KeyOrder, News, Queued, Report, Waiter};
+use super::queues::{Added, Claim, KeyOrder, News, Queued, Report, Undecided, Waiter};
 use super::room::with_reason;
 use crate::lua;
 use crate::machine::Machine as _;
@@ -24,7 +24,9 @@ use crate::node::host::tasks::spawn_boxed;
 use crate::node::host::trace::Trace;
 use crate::node::peers::refusals::Refusals;
 use crate::node::store::disks::full_disks;
-use crate::quorum::cas::messages::{CommandId, Decision, Effect, Event, Plan, Poll, Response, Terms};
+use crate::quorum::cas::messages::{
+    Arrival, CommandId, Decision, Effect, Event, Plan, Poll, Response, Terms,
+};
 use crate::quorum::cas::proposer::Proposer;
 use crate::quorum::tally::Tally;
 use crate::replica::promises::KeyHash;
@@ -52,13 +54,14 @@ use crate::version::record::Record;
 
 impl Consensus {
     /// Runs a command with this node as its coordinator. It goes on if the future is dropped.
-    pub async fn coordinate(
+    pub(super) async fn coordinate(
         self: &Arc<Self>,
         route: &Route,
         key: StoredKey,
         command: Command,
+        arrival: Arrival,
         deadline: Mono,
-    ) -> Result<Decision, Failure> {
+    ) -> Result<Decision, Undecided> {
         if let Some(write) = command.write() {
             self.check_room(route, &write.mutation)?;
         }
@@ -66,7 +69,7 @@ impl Consensus {
         let waiter = Waiter { reply, trace: Trace::current() };
         waiter.trace.begin(Stage::Queue, self.acceptor.clock.mono());
         let hash = KeyHash::of(&key.storage_key);
-        let added = self.queues.lock().add(hash, Queued { command, deadline, waiter });
+        let added = self.queues.lock().add(hash, Queued { command, arrival, deadline, waiter });
         match added {
             Added::Begin(head_start) => {
                 let claim = Claim { queues: self.queues.clone(), hash, is_closed: false };
@@ -75,7 +78,7 @@ impl Consensus {
             Added::Tell(address) => address.send(News::Command),
             Added::Nothing => {}
         }
-        answer.await.unwrap_or_else(|_| Err(Failure::early(Cause::NotServing("stopping".into())).in_doubt()))
+        answer.await.map_err(|_| Failure::early(Cause::NotServing("stopping".into())).in_doubt())?
     }
 }
 
@@ -195,18 +198,18 @@ impl RunningKey {
             return Some(self.event_of(report));
         }
         let mut queues = self.claim.queues.lock();
-        while let Some(Queued { command, deadline, waiter }) =
+        while let Some(Queued { command, arrival, deadline, waiter }) =
             queues.take(self.claim.hash, || self.address.clone())
         {
             // The write has begun under an older map than this driver (invariant 2 of `src/ring/kept.rs`).
             if self.route.keyspace.is_kept() && command.write().is_some() {
                 let name = first_name(&self.route.keyspace.name).to_owned();
-                let _ = waiter.reply.send(Err(Failure::early(Cause::UnknownKeyspace(name))));
+                let _ = waiter.reply.send(Err(Failure::early(Cause::UnknownKeyspace(name)).into()));
                 continue;
             }
             self.commands += 1;
             self.waiters.insert(CommandId(self.commands), waiter);
-            return Some(Event::Submit(CommandId(self.commands), command, deadline));
+            return Some(Event::Submit(CommandId(self.commands), command, arrival, deadline));
         }
         if self.machine.wants_plan() {
             drop(queues);
@@ -323,7 +326,10 @@ impl RunningKey {
         let moment = Moment { wall, stamp, mono: ClockReading { process, at: acceptor.clock.mono() } };
         let random = maps.env.random();
         let quick = self.consensus.may_vote_quickly(&self.route).then_some(*me);
-        let is_usual_coordinator = quick.is_some() && self.route.homes.first() == Some(me);
+        let is_usual_coordinator = quick.is_some()
+            && self.route.homes.first() == Some(me)
+            && self.route.homes.iter().all(|node| self.consensus.answers(*node));
+        let distance = links.distances().farthest(&self.route.homes);
         let ballot = CasBallot { epoch: self.route.owners().epoch, number, process, sequel: 0 };
         let open_log = self.route.map.modes.histories.open_log(self.route.keyspace.id);
         let is_sure = || {
@@ -342,6 +348,7 @@ impl RunningKey {
             has_room,
             quick,
             is_usual_coordinator,
+            distance,
             moment,
             logging: Logging { as_of: self.route.map.version, open: open_log.map(|(id, _)| id), is_in_doubt },
             random,
@@ -409,12 +416,17 @@ impl RunningKey {
                 }
                 self.missed.take().inspect(|missed| missed.is_decided.store(true, Ordering::Relaxed));
             }
+            Effect::Yield(id, sent_in) => self.reply(id, Err(Undecided::Yielded(sent_in))),
             Effect::Answer(id, answer) => {
-                let waiter = self.waiters.remove(&id).expect("a command is answered once");
-                // This fails if the client has gone away.
-                let _ = waiter.reply.send(answer.map_err(|applied| self.failure(applied)));
+                self.reply(id, answer.map_err(|applied| self.failure(applied).into()))
             }
         }
+    }
+
+    fn reply(&mut self, id: CommandId, answer: Result<Decision, Undecided>) {
+        let waiter = self.waiters.remove(&id).expect("a command is answered once");
+        // This fails if the client has gone away.
+        let _ = waiter.reply.send(answer);
     }
 
     /// The traces of the oldest commands. They become the slowest ones, and a hot key has too many to follow them all. The others

@@ -1,6 +1,7 @@
 //! Runs the protocol of `cas` keyspaces (`src/quorum/cas/mod.rs`), for the requests of clients and for background jobs.
 //!
 //! - [`dispatch`] brings a command to the coordinator of its key.
+//! - `guests.rs` says when another home replica than the first may coordinate.
 //! - [`holds`] gets it past the hold of a transaction, and makes the calls to the ledger.
 //! - [`answers`] finds the whole answer to a write that was sent more than once.
 //! - [`queues`] has a queue for each key that is being written here, and the head starts of those that just were.
@@ -13,7 +14,7 @@
 //! # The way of a conditional write
 //!
 //! 1. `src/node/requests/cas.rs` turns the request into a command. `src/node/consensus/dispatch.rs` brings it to the first home replica,
-//!    unless this node is a home replica and the key is quiet.
+//!    unless a nearer one may take it as a guest (`src/node/consensus/guests.rs`).
 //! 2. There `src/node/consensus/driver.rs` runs the state machine `src/quorum/cas/proposer.rs` for the key. It asks the others for promises,
 //!    unless it has just written the key or may ask for quick votes. `src/node/consensus/acceptor.rs` answers by `src/replica/promises.rs`.
 //! 3. `src/version/cas/draft.rs` runs all commands that wait on the newest version, which gives the next one.
@@ -29,6 +30,7 @@ pub mod discards;
 pub mod dispatch;
 pub mod driver;
 pub mod fence;
+mod guests;
 pub mod holds;
 pub mod queues;
 mod room;
@@ -138,16 +140,19 @@ impl Consensus {
         node == self.me || self.links.up(node).is_some_and(|link| !link.is_silent())
     }
 
-    /// Rule 15. With a replica away or full, the second vote would wait for a second sync, so two rounds are as quick.
+    /// Rule 15. With a replica away or full, the second vote would wait for a second sync, so two rounds are as quick, unless they
+    /// cross regions.
     fn may_vote_quickly(&self, route: &Route) -> bool {
         let Acceptor { committer, clock, .. } = &*self.acceptor;
         let now = clock.mono();
         let may_vote = |node: &NodeId| self.answers(*node) && !committer.disks().has_refused(*node, now);
         let is_one_list = route.homes.len() == 3 && route.replicas.second.is_none();
+        let is_distant = || !self.links.distances().farthest(&route.homes).is_zero();
+        let has_pair = || may_vote(&self.me) && route.homes.iter().filter(|node| may_vote(node)).count() == 2;
         route.map.level.brings().quick_votes
             && is_one_list
             && route.homes.contains(&self.me)
-            && route.homes.iter().all(may_vote)
+            && (route.homes.iter().all(may_vote) || (is_distant() && has_pair()))
     }
 
     /// The first attempt of a write without a client's id, which this node repeats until `deadline` at most.

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::node::host::request_loop::{Address, Order};
 use crate::node::host::trace::Trace;
-use crate::quorum::cas::messages::{Decision, Effect, HeadStart, Poll, Response};
+use crate::quorum::cas::messages::{Arrival, Decision, Effect, HeadStart, Poll, Response};
 use crate::quorum::cas::proposer::Proposer;
 use crate::replica::promises::KeyHash;
 use crate::ring::route::Route;
@@ -22,18 +22,33 @@ use crate::types::ids::NodeId;
 use crate::types::limits::CAS_HEAD_START_BYTES;
 use crate::types::time::Mono;
 use crate::version::cas::command::Command;
+use crate::version::cas::receipts::Serial;
 
 /// The memory of a head start without its value and receipts, in bytes.
 const ENTRY_BYTES: usize = 384;
 
+/// Why a coordinator has not decided a command.
+pub(super) enum Undecided {
+    Failed(Failure),
+    /// See [`Effect::Yield`].
+    Yielded(Option<Serial>),
+}
+
+impl From<Failure> for Undecided {
+    fn from(failure: Failure) -> Undecided {
+        Undecided::Failed(failure)
+    }
+}
+
 pub(super) struct Waiter {
-    pub reply: oneshot::Sender<Result<Decision, Failure>>,
+    pub reply: oneshot::Sender<Result<Decision, Undecided>>,
     pub trace: Trace,
 }
 
 /// A command that its driver has not taken yet.
 pub(super) struct Queued {
     pub command: Command,
+    pub arrival: Arrival,
     pub deadline: Mono,
     pub waiter: Waiter,
 }
@@ -126,6 +141,11 @@ impl Queues {
         self.open.insert(key, OpenKey { commands: VecDeque::from([command]), address: None });
         let young = self.young.remove(&key).inspect(|head| self.young_bytes -= bytes_of(head));
         Added::Begin(young.or_else(|| self.old.remove(&key)))
+    }
+
+    /// Whether this node coordinates the key now, or has lately done so and has not lost it to a rival.
+    pub fn has(&self, key: KeyHash) -> bool {
+        self.open.contains_key(&key) || self.young.contains_key(&key) || self.old.contains_key(&key)
     }
 
     /// Takes the oldest command of an open key. If there is none, the next one is reported to `address`.

@@ -85,7 +85,7 @@ impl History {
             }
             match self.consensus.links.ask(node, request.clone(), self.time_left(deadline)).await {
                 Ok(answer) => return Ok(answer),
-                Err(AskError::Late) => return Ok(false),
+                Err(AskError::Late | AskError::Silent) => return Ok(false),
                 Err(AskError::NotSent(_) | AskError::Lost | AskError::Nonsense | AskError::Refused(_)) => {}
             }
         }

@@ -100,6 +100,9 @@ pub async fn run(service: Arc<NodeService>, clock: Arc<ClusterClock>, metrics: A
         }
         let disk_bytes = coordinator.disks.check(coordinator.committer.storage(), &metrics);
         ask_full_disks(coordinator, &map);
+        coordinator.links.measure_distances();
+        let distances = coordinator.links.distances().clone();
+        coordinator.choice.lock().set_distances(distances);
         metrics.trends.set(trends(coordinator, &mut disk_history, disk_bytes));
         let load = coordinator.admission.requests();
         metrics.map_version.set(map.version.0);

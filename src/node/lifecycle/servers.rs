@@ -128,9 +128,7 @@ pub async fn bind(
         is_strict: config.dynamodb.strict,
     };
     Ok(Ports {
-        client: for_clients(
-            listen("listen.client", config.listen.client, Port::Client).await?,
-        ),
+        client: for_clients(listen("listen.client", config.listen.client, Port::Client).await?),
         redis: redis.map(|port| (port, config.redis.clone())),
         dynamodb: dynamodb.map(|port| (port, dynamodb_settings)),
         tls: env.tls.clone(),

@@ -36,6 +36,9 @@ pub enum AskError {
     /// No answer came in time. The node may have carried out the request.
     #[error("it did not answer in time")]
     Late,
+    /// The caller has stopped waiting for a silent node. The node may have carried out the request.
+    #[error("it did not answer in time")]
+    Silent,
     /// The connection broke. The node may have carried out the request.
     #[error("it did not answer")]
     Lost,
@@ -101,24 +104,25 @@ impl Links {
         async move { sent?.with_bytes().await.0 }
     }
 
-    /// Does the same as [`Links::ask`], but also stops waiting when the node becomes silent
-    /// (`src/quorum/silence.rs`).
+    /// Does the same as [`Links::ask`], but also stops waiting when the node is silent (`src/quorum/silence.rs`), and the caller
+    /// may do without its answer.
     pub async fn ask_unless_silent<Q: PeerRequest>(
         &self,
         node: NodeId,
         request: Q,
         within: Duration,
+        may_do_without: impl Fn() -> bool,
     ) -> Result<Q::Answer, AskError> {
         let silence = async {
             sleep(DOUBT_AFTER).await;
-            while !self.is_silent(node) {
+            while !(self.is_silent(node) && may_do_without()) {
                 sleep(SILENCE_CHECK).await;
             }
         };
         tokio::select! {
             biased;
             answer = self.ask(node, request, within) => answer,
-            () = silence => Err(AskError::Late),
+            () = silence => Err(AskError::Silent),
         }
     }
 

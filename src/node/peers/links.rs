@@ -18,6 +18,7 @@ use crate::feed::entry::JournalId;
 use crate::node::host::env::{Clock as _, ClusterClock, CommitMode, Env};
 use crate::node::host::tasks::Tasks;
 use crate::node::store::Committer;
+use crate::quorum::distance::Distances;
 use crate::replica::refill::Refill;
 use crate::ring::founding::Founder;
 use crate::ring::layout::{ClusterMap, Member};
@@ -151,6 +152,7 @@ pub struct Links {
     processes: Mutex<BTreeMap<NodeId, Nonce>>,
     /// The Redis address that each other node sent in its last handshake.
     redis_addresses: Mutex<BTreeMap<NodeId, String>>,
+    distances: Mutex<Distances>,
     /// The nodes that have a link to this one.
     callers: watch::Sender<BTreeSet<NodeId>>,
     refill: Arc<Refill>,
@@ -219,6 +221,7 @@ impl Links {
             releases: Mutex::default(),
             processes: Mutex::default(),
             redis_addresses: Mutex::default(),
+            distances: Mutex::default(),
             callers: watch::Sender::default(),
             refill,
             refill_due: watch::Sender::default(),
@@ -339,6 +342,21 @@ impl Links {
         self.up(node)?.usual_answer_time()
     }
 
+    /// How far away the other nodes were at the last [`Links::measure_distances`].
+    pub fn distances(&self) -> MutexGuard<'_, Distances> {
+        self.distances.lock()
+    }
+
+    /// A node whose link is down or new keeps its distance.
+    pub fn measure_distances(&self) {
+        let links = Vec::from_iter(self.peers.lock().iter().map(|(node, peer)| (*node, peer.link.clone())));
+        for (node, link) in links.into_iter().filter(|(_, link)| link.is_up()) {
+            if let Some(distance) = link.distance() {
+                self.distances().set(node, distance);
+            }
+        }
+    }
+
     /// A channel to `node` for single calls that don't use the link. It connects when it is used.
     pub fn channel(&self, node: NodeId) -> Option<Channel> {
         let peers = self.peers.lock();
@@ -392,7 +410,8 @@ impl Links {
 
     /// The members with which the last attempt to connect has failed.
     pub fn unreached(&self) -> BTreeSet<NodeId> {
-        let has_failed = |other: &Neighbour| matches!(other.contact, Contact::Unreachable(_) | Contact::Refused(_));
+        let has_failed =
+            |other: &Neighbour| matches!(other.contact, Contact::Unreachable(_) | Contact::Refused(_));
         self.neighbours().into_iter().filter(has_failed).map(|other| other.id).collect()
     }
 

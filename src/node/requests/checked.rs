@@ -213,10 +213,12 @@ impl Coordinator {
                 return Err(Failure::early(Cause::Overloaded(RETRY_DELAY)));
             }
         }
+        let distance = self.links.distances().farthest(&route.homes);
         Ok(put::plan::Plan {
             me: self.me,
             homes,
-            stand_in_after: STAND_IN_AFTER,
+            stand_in_after: STAND_IN_AFTER + 2 * distance,
+            distance,
             fallbacks,
             w,
             second,

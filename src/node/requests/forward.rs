@@ -31,11 +31,13 @@ impl Coordinator {
         refusals.explain(failure, &route.map)
     }
 
-    /// Forwards a write, and returns the outcome.
+    /// Forwards a write, and returns the outcome. With `takes_any_home` it goes to the nearest home replica. Otherwise all its attempts
+    /// must meet at the first one.
     pub(super) async fn forward(
         &self,
         request: &WriteRequest,
         route: &Route,
+        takes_any_home: bool,
         deadline: Mono,
     ) -> Result<WriteDone, Failure> {
         // The coordinator decodes these again. Here a malformed one is refused before the write goes anywhere.
@@ -47,11 +49,13 @@ impl Coordinator {
         self.metrics.forwarded.inc();
         let is_sloppy = request.sloppy.unwrap_or(route.keyspace.sloppy);
         let is_repeatable = request.idempotency.request_id.is_some();
-        let mut machine = Forward::new(Plan {
-            homes: self.reachable_homes(route),
-            deadline,
-            patience: Patience::of(is_repeatable, is_sloppy),
-        });
+        let mut homes = self.reachable_homes(route);
+        if takes_any_home {
+            homes.sort_by_cached_key(|node| (self.links.is_silent(*node), self.links.distances().of(*node)));
+        }
+        let distance = self.links.distances().farthest(&homes);
+        let patience = Patience::of(is_repeatable, is_sloppy);
+        let mut machine = Forward::new(Plan { homes, deadline, patience, distance });
         let trace = Trace::current();
         let mut effects = Vec::new();
         let mut event = Event::Start;
@@ -76,10 +80,8 @@ impl Coordinator {
                 WriteRequest { timeout, idempotency, ..request.clone() }.validate(VALUE_BYTES_MAX)?;
             let forward = messages::Forward { keyspace: route.keyspace.id, request };
             trace.begin(Stage::Coordinator(to), self.clock.mono());
-            let answer = match is_repeatable {
-                true => self.links.ask_unless_silent(to, forward, wait).await,
-                false => self.links.ask(to, forward, wait).await,
-            };
+            let may_pass_over = || machine.may_pass_over(|node| self.links.is_silent(node));
+            let answer = self.links.ask_unless_silent(to, forward, wait, may_pass_over).await;
             trace.end(Stage::Coordinator(to), self.clock.mono(), answer.is_ok());
             event = match answer {
                 Ok(Ok(done)) => return Ok(done),
@@ -93,6 +95,7 @@ impl Coordinator {
                     refusals.add(to, &refusal.message);
                     Event::NotTaken
                 }
+                Err(AskError::Silent) => Event::PassedOver,
                 Err(AskError::Late | AskError::Lost | AskError::Nonsense) => Event::Silent,
             };
         }

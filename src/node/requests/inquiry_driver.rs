@@ -21,7 +21,7 @@ impl Coordinator {
             let links = self.links.clone();
             let request = write.find_request(id, true, None);
             answers.spawn(async move {
-                match links.ask_unless_silent(node, request, within).await {
+                match links.ask_unless_silent(node, request, within, || true).await {
                     Ok(None) => Event::Unaware,
                     Ok(Some(entry)) => Event::Witness(entry.outcome.stamp),
                     Err(_) => Event::Failed,

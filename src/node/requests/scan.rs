@@ -47,6 +47,10 @@ use crate::types::time::{Mono, WallMs};
 
 /// The most partitions that one scan reads at a time. Each may bring a whole page.
 const PARTITIONS_AT_ONCE: usize = 16;
+/// The same if some replicas are far away. A round trip then costs more than the pages that are read in vain.
+const DISTANT_PARTITIONS_AT_ONCE: usize = 64;
+/// Such a scan reads up to this many partitions for each one that has ended.
+const DISTANT_GROWTH: usize = 16;
 const CURSOR_MARKER: u8 = b'S';
 const CURSOR_VERSION: u8 = 1;
 
@@ -207,10 +211,13 @@ impl Progress {
 
     /// The partitions to read next, each with the key after which it begins. They are as many as will probably fit into the page,
     /// but no more than have ended so far. So little is read in vain if the next one is large.
-    fn next_reads(&self) -> impl Iterator<Item = (PartitionId, Option<Bytes>)> + use<> {
+    fn next_reads(&self, is_distant: bool) -> impl Iterator<Item = (PartitionId, Option<Bytes>)> + use<> {
         let fitting = |used: usize, most: usize| self.finished * most.saturating_sub(used) / used.max(1);
         let fitting = fitting(self.entries.len(), self.most).min(fitting(self.bytes, SCAN_PAGE_BYTES));
-        let count = fitting.min(self.finished).clamp(1, PARTITIONS_AT_ONCE);
+        let count = match is_distant {
+            true => fitting.min(DISTANT_GROWTH * self.finished).clamp(1, DISTANT_PARTITIONS_AT_ONCE),
+            false => fitting.min(self.finished).clamp(1, PARTITIONS_AT_ONCE),
+        };
         let mut after = self.after.clone();
         (self.partition.0..=self.last.0).take(count).map(move |number| (PartitionId(number), after.take()))
     }
@@ -239,6 +246,7 @@ impl Coordinator {
         // tombstones or empty partitions makes progress with each request, instead of starting again after a
         // timeout.
         let send_at = self.clock.mono() + request.timeout / 4;
+        let is_distant = !self.links.distances().farthest(&route.homes).is_zero();
         let mut stride = Stride::default();
         let mut rows = Rows::new(&request.keyspace);
         loop {
@@ -248,7 +256,7 @@ impl Coordinator {
                 &Fetch { stride: stride.clone(), wanted: progress.most - progress.entries.len(), now };
             let read =
                 |(partition, after)| self.partition_page(&request, &asked, partition, after, fetch, deadline);
-            let mut pages: FuturesOrdered<_> = progress.next_reads().map(read).collect();
+            let mut pages: FuturesOrdered<_> = progress.next_reads(is_distant).map(read).collect();
             while let Some(page) = pages.next().await {
                 let Fetched { page, skipped, others, sloppy } = match page {
                     Err(failure) if Self::may_read_again(&failure) => {
@@ -381,7 +389,8 @@ impl Coordinator {
                 .map(|_| (Some(Level::Quorum), Repairs::Never))?,
         };
         // The usual time of a get says nothing about a page.
-        let mut plan = Plan { hedge_after: HEDGE_AFTER, ..self.read_plan(&at, r, 0, &[], deadline)? };
+        let hedge_after = HEDGE_AFTER + 2 * self.links.distances().farthest(&at.homes);
+        let mut plan = Plan { hedge_after, ..self.read_plan(&at, r, 0, &[], deadline)? };
         let own = usize::from(plan.candidates.first() == Some(&self.me));
         stride.arrange(&mut plan.candidates[own..]);
         let others = Nodes::from_slice(&plan.candidates[own..]);
@@ -453,7 +462,7 @@ mod tests {
                 finished,
                 sloppy: false,
             }
-            .next_reads()
+            .next_reads(false)
             .count()
         };
         assert_eq!(

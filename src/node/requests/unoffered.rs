@@ -24,7 +24,7 @@ use crate::quorum::lease::Lease;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
-use crate::types::limits::{RECALL_VALID, RETRY_DELAY, STAND_IN_AFTER};
+use crate::types::limits::{RECALL_VALID, RETRY_DELAY};
 use crate::types::time::Mono;
 use crate::version::codec::ClientContext;
 use crate::version::hlc::Stamp;
@@ -100,7 +100,8 @@ impl Coordinator {
     ) -> Result<Option<Stamp>, Failure> {
         let has_fallbacks = !write.plan.fallbacks.is_empty();
         let deadline = write.terms.deadline;
-        let until = if has_fallbacks { deadline.min(self.clock.mono() + STAND_IN_AFTER) } else { deadline };
+        let stand_in_at = self.clock.mono() + write.plan.stand_in_after;
+        let until = if has_fallbacks { deadline.min(stand_in_at) } else { deadline };
         match self.newest_stamp(write.route, &write.key, until).await {
             Ok(newest) => Ok(Some(newest)),
             Err(failure) if matches!(failure.cause, Cause::OwnersChanged(_)) => Err(failure),

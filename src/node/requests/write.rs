@@ -85,7 +85,9 @@ impl Coordinator {
                     if needs_request_id {
                         self.name_write(&mut request, deadline);
                     }
-                    Box::pin(self.forward(&request, &route, deadline)).await
+                    let takes_any_home =
+                        makes_offers(&request, &route) || request.idempotency.request_id.is_none();
+                    Box::pin(self.forward(&request, &route, takes_any_home, deadline)).await
                 }
                 Effect::Misdirected => {
                     event = Event::Rejected(Box::new(self.misdirected(&request, &route)));

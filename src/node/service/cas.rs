@@ -52,7 +52,7 @@ impl Peers {
     }
 
     pub(super) fn propose(&self, from: &Sender, request: Propose, reply: Reply<Propose>) {
-        let Propose { keyspace, key, command, timeout } = request;
+        let Propose { keyspace, key, command, arrival, timeout } = request;
         let key = match self.own_cas_key(from, keyspace, key) {
             Ok(key) => key,
             Err(refusal) => return self.refuse(reply, refusal),
@@ -83,7 +83,8 @@ impl Peers {
             };
             let decision = match admitted {
                 Ok(_admitted) => {
-                    let run = pin!(coordinator.consensus.coordinate(&route, key, command, deadline));
+                    let run =
+                        pin!(coordinator.consensus.run_for_peer(&route, key, command, arrival, deadline));
                     tracked.trace.follow(run).await
                 }
                 Err(failure) => Err(failure),

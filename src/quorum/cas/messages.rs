@@ -1,6 +1,7 @@
 //! The events and effects of the coordinator's machine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,11 +13,23 @@ use crate::version::cas::annex::Annex;
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::draft::Moment;
 use crate::version::cas::outbox::Logging;
+use crate::version::cas::receipts::Serial;
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, VoterTicket};
 
 /// The driver's name for a command, under which the machine answers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub u64);
+
+/// How a command has come to its coordinator (rules 20 and 21). Nodes send this type to each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Arrival {
+    /// The coordinator keeps it until it is answered.
+    Usual,
+    /// The coordinator is not the first home replica, and yields it to that one if there is a rival.
+    Guest,
+    /// Another coordinator has yielded it, and had first sent it in this version.
+    Yielded(Serial),
+}
 
 /// Counts the peer requests of one machine, so that it can ignore late answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -87,6 +100,8 @@ pub struct Plan {
     /// Whether this node is the first home replica, and all others answer. The key's former coordinator then answers its own commands,
     /// so nobody repeats them here.
     pub is_usual_coordinator: bool,
+    /// That of the farthest home replica (`src/quorum/distance.rs`).
+    pub distance: Duration,
     /// Commands are judged at this time.
     pub moment: Moment,
     pub logging: Logging,
@@ -98,7 +113,7 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Event {
     /// A command arrives, and must be answered by this time.
-    Submit(CommandId, Command, Mono),
+    Submit(CommandId, Command, Arrival, Mono),
     /// Allowed only while the machine wants a plan.
     Begin(Plan),
     /// `None` if the replica has refused, or its link is broken.
@@ -133,6 +148,8 @@ pub enum Effect {
     AcceptOwn(Poll),
     /// A majority has voted for the last version. Replicas that miss it may get a hint.
     Decided,
-    /// Each command gets exactly one. The error says that no majority was found in time, or that none has room.
+    /// Bring this guest to the first home replica, with the first version that was sent for it, if any. It gets no answer here.
+    Yield(CommandId, Option<Serial>),
+    /// Each other command gets exactly one. The error says that no majority was found in time, or that none has room.
     Answer(CommandId, Result<Decision, Applied>),
 }

@@ -49,7 +49,15 @@
 //! 19. **The request carries the replica's *ticket*, which changes with each fence and restart.** An old ticket is refused. Otherwise the
 //!     coordinator loses its disk, no fence knows the ballot, and the late request erases a write.
 //!
-//! Any home replica coordinates the write of a quiet key (`src/node/consensus/dispatch.rs`). So the write is not forwarded.
+//! # Guests
+//!
+//! Any home replica coordinates the write of a quiet key, so that it is not forwarded. Far from the first home replica, it also keeps
+//! the keys that only it writes (`src/node/consensus/dispatch.rs`). Such a command is a *guest* there.
+//!
+//! 20. **A coordinator that meets a rival or a hold *yields* its guests to the first home replica.** Otherwise it competes with a
+//!     coordinator that writes without a break, and is outbid until its deadline.
+//! 21. **A yielded write names the first version that was sent for it, and rule 4 holds on at its next coordinator.** Otherwise it
+//!     counts twice. It is no repeat, because no other attempt is on its way. So it needs no pinned receipt, and a hot key has room for it.
 //!
 //! [`proposer`] is the coordinator's machine, and `src/replica/promises.rs` the replica's part. `src/node/consensus` drives both.
 //!

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::messages::{CommandId, Decision, Effect};
+use super::messages::{Arrival, CommandId, Decision, Effect};
 use crate::types::error::Applied;
 use crate::types::limits::HOLD_WAIT;
 use crate::types::time::Mono;
@@ -11,11 +11,16 @@ use crate::version::cas::receipts::{Obstacle, Serial};
 use crate::version::cas::version::CasBallot;
 use crate::version::hlc::Stamp;
 
+/// The round trips for which a transaction may hold a key: it takes its other holds, commits, and releases the key. Each of these may
+/// go through a coordinator in another region.
+const TRANSACTION_TRIPS: u32 = 6;
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Pending {
     pub id: CommandId,
     pub command: Command,
     pub deadline: Mono,
+    pub is_guest: bool,
     /// The earliest version that was sent with an effect of this command.
     pub sent_in: Option<Serial>,
     /// By the latest draft.
@@ -38,12 +43,17 @@ pub(super) enum Pass {
 }
 
 impl Pending {
-    pub fn new(id: CommandId, command: Command, deadline: Mono) -> Pending {
+    pub fn new(id: CommandId, command: Command, arrival: Arrival, deadline: Mono) -> Pending {
+        let sent_in = match arrival {
+            Arrival::Usual | Arrival::Guest => None,
+            Arrival::Yielded(serial) => Some(serial),
+        };
         Pending {
             id,
             command,
             deadline,
-            sent_in: None,
+            is_guest: arrival == Arrival::Guest,
+            sent_in,
             result: None,
             lacks_room: false,
             parked_behind: None,
@@ -72,16 +82,22 @@ impl Pending {
         }
     }
 
-    pub fn park(&mut self, now: Mono, obstacle: Obstacle) {
+    pub fn park(&mut self, now: Mono, obstacle: Obstacle, distance: Duration) {
+        let left = Duration::from_micros(self.deadline.micros_since(now));
         // The answer must still reach the sender in time.
-        let wait = HOLD_WAIT.min(Duration::from_micros(self.deadline.micros_since(now) / 4));
+        let spare = left.saturating_sub(3 * HOLD_WAIT + 2 * distance);
+        let wait = (HOLD_WAIT + TRANSACTION_TRIPS * distance).min(spare.max(left / 4));
         // While the queue moves, the command keeps its place.
         let is_moving = self.parked_behind.replace(obstacle) != Some(obstacle);
-        if self.parked_until.is_none() || (is_moving && wait == HOLD_WAIT) {
+        if self.parked_until.is_none() || (is_moving && spare >= HOLD_WAIT) {
             self.parked_until = Some(now + wait);
         }
         // A newer version without its effect is decided.
         self.sent_in = None;
+    }
+
+    pub fn yielding(self) -> Effect {
+        Effect::Yield(self.id, self.sent_in)
     }
 
     pub fn failure(&self) -> Effect {

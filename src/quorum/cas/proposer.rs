@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::{Effect, Event, HeadStart, Plan, Poll, Response};
+use super::messages::{Arrival, Effect, Event, HeadStart, Plan, Poll, Response};
 use super::pending::{Pass, Pending};
 use crate::machine::Machine;
 use crate::quorum::tally::{Tally, Verdict};
@@ -33,6 +33,8 @@ const FIRST_PAUSE_US: u64 = 4_000;
 const DOUBLINGS: u32 = 7;
 /// How long a round with quick votes waits for the one replica on which it depends. Two rounds can do without that replica.
 const QUICK_PATIENCE: Duration = Duration::from_millis(50);
+/// The round trips within which a former coordinator has lost its rounds, and its yielded writes have arrived here.
+const YIELD_TRIPS: u32 = 6;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Phase {
@@ -81,6 +83,10 @@ impl Round {
             patience_ends: None,
         }
     }
+
+    fn patience(&self) -> Duration {
+        QUICK_PATIENCE + 2 * self.plan.distance
+    }
 }
 
 /// The state machine. Its driver sends [`Event::Begin`] whenever [`Proposer::wants_plan`], and [`Event::Alarm`] at [`Proposer::alarm`].
@@ -98,6 +104,8 @@ pub struct Proposer {
     takeover_ends: Mono,
     /// Ballots that were outbid since the last answer.
     losses: u32,
+    /// Whether one of them was lost to another coordinator.
+    has_rival: bool,
     paused_until: Option<Mono>,
     /// The full replicas to whose version the batch retreats (rule 14). Usually there are none.
     retreat: Nodes,
@@ -256,7 +264,7 @@ impl Proposer {
             return self.prepare(now, plan, effects);
         }
         if is_quiet(base, &plan) {
-            self.takeover_ends = self.takeover_ends.max(now + CAS_AWAKENING);
+            self.takeover_ends = self.takeover_ends.max(now + CAS_AWAKENING + YIELD_TRIPS * plan.distance);
         } else {
             self.note_takeover(now, base, &plan);
         }
@@ -271,7 +279,7 @@ impl Proposer {
     fn note_takeover(&mut self, now: Mono, base: &Option<Arc<CasVersion>>, plan: &Plan) {
         if base.as_ref().is_some_and(|base| !base.receipts.is_made_by(plan.moment.mono.process)) {
             let lasts = if plan.is_usual_coordinator { CAS_AWAKENING } else { CAS_TAKEOVER };
-            self.takeover_ends = self.takeover_ends.max(now + lasts);
+            self.takeover_ends = self.takeover_ends.max(now + lasts + YIELD_TRIPS * plan.distance);
         }
     }
 
@@ -358,18 +366,18 @@ impl Proposer {
         let ballot = round.plan.ballot;
         match (&mut round.phase, response) {
             // The round does not wait for the others, because one of them may be silent.
-            (_, Some(Response::Outbid(_) | Response::Declined(_))) => return self.lose(now, &round),
+            (_, Some(Response::Outbid(_) | Response::Declined(_))) => return self.lose(now, &round, effects),
             (Phase::PreparingOwn, Some(Response::Promised(base))) if ballot_of(&base) < Some(ballot) => {
                 return self.propose_quickly(now, round, &base, effects);
             }
-            (Phase::PreparingOwn, Some(_)) => return self.lose(now, &round),
+            (Phase::PreparingOwn, Some(_)) => return self.lose(now, &round, effects),
             (Phase::PreparingOwn, None) => return self.prepare(now, round.plan, effects),
             (Phase::Preparing { .. }, _) if self.is_retreating() && !self.retreat.contains(&from) => {
                 round.tally.fail(from);
             }
             (Phase::Preparing { newest, is_unanimous }, Some(Response::Promised(found))) => {
                 if ballot_of(&found) >= Some(ballot) {
-                    return self.lose(now, &round);
+                    return self.lose(now, &round, effects);
                 }
                 *is_unanimous &= round.tally.acks() == 0 || ballot_of(&found) == ballot_of(newest);
                 *is_unanimous &= found.as_ref().is_none_or(|found| found.is_vote_in(ballot.epoch));
@@ -383,7 +391,7 @@ impl Proposer {
         }
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
-            Verdict::Impossible if round.quick.is_some() => self.lose(now, &round),
+            Verdict::Impossible if round.quick.is_some() => self.lose(now, &round, effects),
             Verdict::Impossible if !self.is_retreating() && !round.full.is_empty() => {
                 match round.tally.with_acks_of(&round.full).verdict() {
                     Verdict::Met => self.retreat = round.full,
@@ -405,25 +413,26 @@ impl Proposer {
         response: Option<Response>,
         effects: &mut Vec<Effect>,
     ) {
+        let patience_ends = now + round.patience();
         let votes = round.quick.get_or_insert_default();
         if response == Some(Response::Accepted) {
             if !std::mem::replace(&mut votes.has_vote, true) {
                 effects.push(Effect::AcceptOwn(self.poll));
                 // It now depends on another replica.
-                round.patience_ends = round.patience_ends.map(|_| now + QUICK_PATIENCE);
+                round.patience_ends = round.patience_ends.map(|_| patience_ends);
             }
             round.tally.ack(from);
         } else {
             votes.refusals += u8::from(response.is_some());
             round.tally.fail(from);
-            round.patience_ends.get_or_insert(now + QUICK_PATIENCE);
+            round.patience_ends.get_or_insert(patience_ends);
         }
         if votes.refusals == 2 {
             self.batch.iter_mut().for_each(|pending| pending.sent_in = None);
         }
         match round.tally.verdict() {
             Verdict::Pending => self.round = Some(round),
-            Verdict::Impossible => self.lose(now, &round),
+            Verdict::Impossible => self.lose(now, &round, effects),
             Verdict::Met => self.advance(now, round, effects),
         }
     }
@@ -450,10 +459,13 @@ impl Proposer {
         for mut pending in self.batch.drain(..) {
             if pending.lacks_room {
                 effects.push(Effect::Answer(pending.id, Err(Applied::No)));
+            } else if pending.is_guest && pending.awaited().is_some() {
+                // A release wakes only the writes that wait at its own coordinator. A version without this write is decided.
+                effects.push(Effect::Yield(pending.id, None));
             } else if let Some(obstacle) = pending.awaited()
                 && self.parked.len() < HOLD_WAITERS
             {
-                pending.park(now, obstacle);
+                pending.park(now, obstacle, plan.distance);
                 self.parked.push(pending);
             } else {
                 effects.push(pending.answer(ballot_of(&decided)));
@@ -462,18 +474,30 @@ impl Proposer {
         let takeover_ends = self.takeover_ends;
         self.head_start = unused.map(|ballot| HeadStart { ballot, base: decided, until, takeover_ends });
         self.losses = 0;
+        self.has_rival = false;
     }
 
     /// A first ballot that gets no promise or no quick vote was probably just too low, or its base too old. After any other loss there
     /// is a rival, which needs time.
-    fn lose(&mut self, now: Mono, round: &Round) {
+    fn lose(&mut self, now: Mono, round: &Round, effects: &mut Vec<Effect>) {
         if self.losses > 0
             || (matches!(round.phase, Phase::Accepting(_)) && round.quick.is_none_or(|votes| votes.has_vote))
         {
-            let longest = FIRST_PAUSE_US << self.losses.min(DOUBLINGS);
+            let trips_us = 2 * u64::try_from(round.plan.distance.as_micros()).unwrap_or(0);
+            let longest = (FIRST_PAUSE_US << self.losses.min(DOUBLINGS)) + trips_us;
+            self.has_rival = true;
+            self.yield_guests(effects);
             self.paused_until = Some(now + Duration::from_micros(round.plan.random % longest));
         }
         self.losses = self.losses.saturating_add(1);
+    }
+
+    /// Rule 20.
+    fn yield_guests(&mut self, effects: &mut Vec<Effect>) {
+        effects.extend(self.batch.extract_if(.., |pending| pending.is_guest).map(Pending::yielding));
+        let (guests, others): (VecDeque<_>, _) = self.queue.drain(..).partition(|pending| pending.is_guest);
+        effects.extend(guests.into_iter().map(Pending::yielding));
+        self.queue = others;
     }
 
     fn fail(&mut self, effects: &mut Vec<Effect>) {
@@ -496,7 +520,7 @@ impl Proposer {
         }
         match self.round.take_if(|round| round.patience_ends.is_some_and(|end| end <= now)) {
             Some(Round { plan, phase: Phase::PreparingOwn, .. }) => self.prepare(now, plan, effects),
-            Some(round) => self.lose(now, &round),
+            Some(round) => self.lose(now, &round, effects),
             None => {}
         }
     }
@@ -516,7 +540,12 @@ impl Machine for Proposer {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::Submit(id, command, deadline) => self.queue.push_back(Pending::new(id, command, deadline)),
+            Event::Submit(id, _, Arrival::Guest, _) if self.has_rival => {
+                effects.push(Effect::Yield(id, None))
+            }
+            Event::Submit(id, command, arrival, deadline) => {
+                self.queue.push_back(Pending::new(id, command, arrival, deadline));
+            }
             Event::Begin(plan) => self.begin(now, plan, effects),
             Event::Heard(poll, from, response) if poll == self.poll => {
                 self.hear(now, from, response, effects)

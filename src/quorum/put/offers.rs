@@ -16,7 +16,8 @@
 //!    majority has consented. While the owners change, that takes a majority of both lists.
 //! 2. With three replicas, the coordinator and one other replica are a majority. So the offer brings the version, that replica stores it
 //!    as it consents, and the put takes one round trip. If a replica is away, or all three are needed, the version follows in a second
-//!    message. Then two disks sync at the same time, and not one after the other.
+//!    message. Then two disks sync at the same time, and not one after the other. Between distant replicas the round trip costs
+//!    more than that sync, so the offer brings the version also while one is away.
 //! 3. If the quick offer fails, the coordinator makes a firm offer above all stamps that a majority has named. While a replica that has
 //!    not voted could make that needless, it first waits for [`DOUBT_AFTER`].
 //! 4. If a vote names a counted stamp, an earlier attempt was stored. The coordinator asks the replicas to count that stamp too. When a
@@ -192,7 +193,8 @@ impl Offers {
         if from == plan.me && offer.kind == Kind::Quick {
             let are_all_there = self.replicas.len() == plan.homes.len() && self.silent.is_empty();
             let has_consented = vote.is_accepted && vote.memory == Memory::Whole;
-            self.offer.has_version = plan.is_two_of_three() && are_all_there && has_consented;
+            let is_quicker = are_all_there || !plan.distance.is_zero();
+            self.offer.has_version = plan.is_two_of_three() && is_quicker && has_consented;
             self.may_be_stored |= self.offer.has_version;
             self.send(|node| node != plan.me, effects);
         }

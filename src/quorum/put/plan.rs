@@ -31,6 +31,8 @@ pub struct Plan {
     pub fallbacks: Vec<NodeId>,
     /// How long a home replica may be silent before a fallback takes its place.
     pub stand_in_after: Duration,
+    /// That of the farthest home replica (`src/quorum/distance.rs`).
+    pub distance: Duration,
     /// How many acknowledgements the put needs.
     pub w: u8,
     /// The new home replicas, in the joint phase of a change. `None` at all other times.

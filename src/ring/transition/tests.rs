@@ -9,7 +9,6 @@ use super::quorum::Quorum;
 use super::staging::{ClusterEdit, EditError};
 use super::stake::Part;
 use super::steps::{Reports, Steps};
-use crate::ring::voters::choose_voters;
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::layout::{ClusterMap, NewKeyspace};
 use crate::ring::member::Member;
@@ -17,6 +16,7 @@ use crate::ring::partition::Partitions;
 use crate::ring::preflist::{homes, preference_list};
 use crate::ring::release::ReleaseLevel;
 use crate::ring::samples::changed;
+use crate::ring::voters::choose_voters;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId, PartitionId, TreeId};
 use crate::types::policy::{Conflicts, Level};
 

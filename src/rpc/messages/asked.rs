@@ -19,6 +19,7 @@ use super::top::AskTop;
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
 use crate::proto::{self, operation};
+use crate::quorum::cas::messages::Arrival;
 use crate::replica::index::ListEntries;
 use crate::types::ids::KeyspaceId;
 use crate::types::key::Key;
@@ -181,7 +182,11 @@ impl Asked {
             operation::Kind::FileChanges(body) => accept(FileChanges::read(&body), slot, Asked::FileChanges),
             operation::Kind::AskRunner(body) => accept(AskRunner::read(&body), slot, Asked::Runner),
             operation::Kind::Propose(body) => {
-                let propose = key().and_then(|key| Propose::read(keyspace, key, &body));
+                let propose = key().and_then(|key| Propose::read(keyspace, key, Arrival::Usual, &body));
+                accept(propose, slot, |propose, reply| Asked::Propose(Box::new(propose), reply))
+            }
+            operation::Kind::ProposeAs(body) => {
+                let propose = key().and_then(|key| Propose::read_with_arrival(keyspace, key, &body));
                 accept(propose, slot, |propose, reply| Asked::Propose(Box::new(propose), reply))
             }
             operation::Kind::Fence(number) => accept(Ok(Fence(BallotNumber(number))), slot, Asked::Fence),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::forward;
 use super::peer_request::{PeerRefusal, PeerRequest, on_key, on_keyspace};
 use crate::proto::{self, answer, forwarded, operation};
-use crate::quorum::cas::messages::{Decision, Response, Terms};
+use crate::quorum::cas::messages::{Arrival, Decision, Response, Terms};
 use crate::quorum::transaction::bans::Ban;
 use crate::types::error::{Failure, Invalid};
 use crate::types::ids::KeyspaceId;
@@ -184,22 +184,40 @@ impl PeerRequest for AskRunner {
     }
 }
 
-/// Sends a command to the coordinator of its key, which never sends it on.
+/// Sends a command to the coordinator of its key. That node sends only a guest on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Propose {
     pub keyspace: KeyspaceId,
     pub key: Key,
     pub command: Command,
+    /// Below level 15 it is always the usual one.
+    pub arrival: Arrival,
     pub timeout: Duration,
 }
 
 impl Propose {
-    pub(super) fn read(keyspace: KeyspaceId, key: Key, body: &Bytes) -> Result<Propose, PeerRefusal> {
+    /// The body has the arrival, and then what any other has.
+    pub(super) fn read_with_arrival(
+        keyspace: KeyspaceId,
+        key: Key,
+        body: &Bytes,
+    ) -> Result<Propose, PeerRefusal> {
+        let (arrival, rest) = postcard::take_from_bytes(body)
+            .map_err(|_| PeerRefusal::bad_request("the arrival of a command can't be decoded"))?;
+        Propose::read(keyspace, key, arrival, &body.slice_ref(rest))
+    }
+
+    pub(super) fn read(
+        keyspace: KeyspaceId,
+        key: Key,
+        arrival: Arrival,
+        body: &Bytes,
+    ) -> Result<Propose, PeerRefusal> {
         let (command, timeout): (Command, Duration) = large::sharing(body, || decode(body))?;
         // A command has up to two values: the new one, and that of its condition. A page of a history may have two values and an outbox.
         let checked = Invalid::check_max("command", command.bytes(), 4 * VALUE_BYTES_MAX, "bytes");
         checked.map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
-        Ok(Propose { keyspace, key, command, timeout: timeout.min(TIMEOUT_MAX) })
+        Ok(Propose { keyspace, key, command, arrival, timeout: timeout.min(TIMEOUT_MAX) })
     }
 }
 
@@ -248,8 +266,15 @@ impl PeerRequest for Propose {
     }
 
     fn into_wire(self) -> proto::Operation {
-        let body = encode_with_values(&(&self.command, self.timeout), self.command.bytes());
-        on_key(self.keyspace, &self.key, operation::Kind::Propose(body))
+        let body = (&self.command, self.timeout);
+        let bytes = self.command.bytes();
+        let kind = match self.arrival {
+            Arrival::Usual => operation::Kind::Propose(encode_with_values(&body, bytes)),
+            Arrival::Guest | Arrival::Yielded(_) => {
+                operation::Kind::ProposeAs(encode_with_values(&(self.arrival, body), bytes))
+            }
+        };
+        on_key(self.keyspace, &self.key, kind)
     }
 
     fn write_answer(_: bool, answer: Self::Answer) -> answer::Kind {

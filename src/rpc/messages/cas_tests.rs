@@ -59,7 +59,13 @@ fn the_bytes_of_a_decision_stay() {
     for (name, command, result_bytes) in cases {
         let decision = Decision { result: draft.run(&command, None), ballot: Some(ballot) };
         let key = Key::new("k", "").expect("a key");
-        let request = Propose { keyspace: KeyspaceId(1), key, command, timeout: Duration::ZERO };
+        let request = Propose {
+            keyspace: KeyspaceId(1),
+            key,
+            command,
+            arrival: Arrival::Usual,
+            timeout: Duration::ZERO,
+        };
         let sent = Propose::write_answer(request.context(), Ok(decision.clone()));
         assert_eq!(sent, answer::Kind::Cas([result_bytes, ballot_bytes].concat().into()), "{name}");
         assert_eq!(Propose::read_answer(request.context(), sent), Some(Ok(decision)), "{name}");

@@ -56,7 +56,7 @@ pub const LARGE_TRANSACTION_KEY_BYTES: usize = 256 << 10;
 pub const LARGE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many keys of a transaction are in progress at a time. So a large one fills no queue more than others do.
 pub const TRANSACTION_WIDTH: usize = 100;
-/// A write waits this long at the coordinator of a held key. Then its sender looks whether the holder still runs, and sends it again.
+/// A write waits this long at the coordinator of a held key, and longer between regions. Then its sender looks whether the holder still runs, and sends it again.
 pub const HOLD_WAIT: Duration = Duration::from_millis(100);
 /// The most writes that wait there. The rest of a version stays free for the release.
 pub const HOLD_WAITERS: usize = CAS_BATCH / 2;

@@ -3,8 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use std::time::Duration;
+
 use quoral::machine::Machine as _;
-use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Response};
+use quoral::quorum::cas::messages::{Arrival, CommandId, Effect, Event, Plan, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
 use quoral::types::ids::{NodeId, RequestId};
@@ -52,7 +54,8 @@ struct Key {
 impl Key {
     /// Submits the writes together. Returns the results in the order of the answers.
     fn run(&mut self, writes: impl IntoIterator<Item = CasWrite>) -> Vec<CommandResult> {
-        let submit = |write| Event::Submit(CommandId(0), Command::Write(write), Mono(u64::MAX));
+        let submit =
+            |write| Event::Submit(CommandId(0), Command::Write(write), Arrival::Usual, Mono(u64::MAX));
         let mut events = VecDeque::from_iter(writes.into_iter().map(submit));
         let mut results = Vec::new();
         while let Some(event) = events.pop_front().or_else(|| self.begin()) {
@@ -74,6 +77,7 @@ impl Key {
                     Effect::PrepareOwn(..) | Effect::AcceptQuickly(..) | Effect::AcceptOwn(_) => {
                         unreachable!("no plan is quick")
                     }
+                    Effect::Yield(..) => unreachable!("no command is a guest"),
                     Effect::Decided => {}
                     Effect::Answer(_, answer) => results.push(answer.expect("it is decided").result),
                 }
@@ -92,6 +96,7 @@ impl Key {
             has_room: true,
             quick: None,
             is_usual_coordinator: self.is_usual_coordinator,
+            distance: Duration::ZERO,
             logging: Logging::UNKNOWN,
             voters: Tally::new([1, 2, 3].map(NodeId), 2),
             moment: Moment { wall: WallRange::exact(WallMs(1)), stamp: Stamp(1), mono },

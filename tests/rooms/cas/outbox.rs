@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quoral::dynamodb::write::{self, ItemWrite, Wanted};
 use quoral::machine::Machine as _;
-use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Response};
+use quoral::quorum::cas::messages::{Arrival, CommandId, Effect, Event, Plan, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
 use quoral::redis::reply::Protocol;
@@ -346,6 +346,7 @@ fn coordinate(
         has_room: true,
         quick: None,
         is_usual_coordinator: false,
+        distance: Duration::ZERO,
         moment: NOW,
         logging: OPEN,
         random: 0,
@@ -376,7 +377,8 @@ fn coordinate(
 
 #[test]
 fn a_write_waits_at_its_coordinator_and_shares_the_version_of_the_trim() {
-    let submit = |id, command| Event::Submit(CommandId(id), command, Mono(0) + Duration::from_secs(5));
+    let submit =
+        |id, command| Event::Submit(CommandId(id), command, Arrival::Usual, Mono(0) + Duration::from_secs(5));
     let mut key = Key::written_twice(OUTBOX_BYTES);
     let mut machine = Proposer::new(None);
     assert_eq!(coordinate(&mut machine, &mut key, Mono(0), submit(1, Command::Write(put(3, 1)))), []);

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use std::time::Duration;
+
 use quoral::machine::Machine as _;
-use quoral::quorum::cas::messages::{CommandId, Event, HeadStart, Plan, Poll, Response};
+use quoral::quorum::cas::messages::{Arrival, CommandId, Event, HeadStart, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::tally::Tally;
 use quoral::redis::reply::Protocol;
@@ -119,6 +121,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
             has_room: true,
             quick: None,
             is_usual_coordinator: false,
+            distance: Duration::ZERO,
             logging: Logging::UNKNOWN,
             voters,
             moment: NOW,
@@ -127,7 +130,7 @@ fn only_the_step_that_drafts_on_a_large_collection_is_bulky() {
         let promise = |node| Event::Heard(Poll(1), NodeId(node), Some(Response::Promised(base.clone())));
         let efforts = |head_start: Option<HeadStart>| {
             let mut proposer = Proposer::new(head_start);
-            let submit = Event::Submit(CommandId(1), write(commands, 1), Mono(1_000));
+            let submit = Event::Submit(CommandId(1), write(commands, 1), Arrival::Usual, Mono(1_000));
             [submit, begin.clone(), promise(1), promise(2), promise(3)].map(|event| {
                 let effort = proposer.effort(&event);
                 proposer.checked_step(Mono(0), event, &mut Vec::new());

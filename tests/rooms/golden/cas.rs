@@ -7,7 +7,7 @@
 //! `apply hold=1 at=9` has a commit stamp. With `own` a node has made the id, at the time `id=`.
 //! With `sdk` it is that of an AWS SDK, whose retry is a `recall id=3` and then an `untimed` write.
 
-use quoral::quorum::cas::messages::{CommandId, Effect, Event, Plan, Poll, Response};
+use quoral::quorum::cas::messages::{Arrival, CommandId, Effect, Event, Plan, Poll, Response};
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::quorum::read::Readable;
 use quoral::quorum::tally::Tally;
@@ -20,7 +20,7 @@ use quoral::version::cas::holder::{AttemptId, Fate, Holder, Release, RunBy, Toke
 use quoral::version::cas::outbox::Logging;
 use quoral::version::cas::program::{Framing, Program, Step};
 use quoral::version::cas::program_reply::ProgramReply;
-use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts};
+use quoral::version::cas::receipts::{Attempt, Obstacle, Outcome, Receipts, Serial};
 use quoral::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register, VoterTicket};
 
 use super::*;
@@ -112,6 +112,15 @@ fn command(words: &[&str]) -> Command {
     }
 }
 
+/// `guest`, or `yielded=` with the serial number of a version.
+fn arrival(words: &[&str]) -> Arrival {
+    match number(words, "yielded") {
+        Some(serial) => Arrival::Yielded(Serial(serial)),
+        None if words.contains(&"guest") => Arrival::Guest,
+        None => Arrival::Usual,
+    }
+}
+
 fn moment(now: Mono, words: &[&str]) -> Moment {
     let mono = ClockReading { process: Nonce(number(words, "process").unwrap_or(1)), at: now };
     Moment { wall: WallRange::exact(WallMs(number(words, "wall").unwrap_or(0))), stamp: Stamp(1), mono }
@@ -184,6 +193,7 @@ impl ProposerScript {
                     has_room: !words.contains(&"full"),
                     quick: words.contains(&"quick").then(|| node("n1")),
                     is_usual_coordinator: false,
+                    distance: distance(words),
                     logging: Logging::UNKNOWN,
                     voters,
                     moment: moment(now, words),
@@ -205,6 +215,7 @@ impl ProposerScript {
                 Event::Submit(
                     CommandId(self.commands),
                     command(words),
+                    arrival(words),
                     if words.contains(&"patient") { LATE_DEADLINE } else { DEADLINE },
                 )
             }
@@ -233,6 +244,8 @@ impl ProposerScript {
             }
             Effect::AcceptOwn(_) => "accept-own".into(),
             Effect::Decided => "decided".into(),
+            Effect::Yield(id, None) => format!("yield {} unsent", id.0),
+            Effect::Yield(id, Some(serial)) => format!("yield {} sent-in={}", id.0, serial.0),
             Effect::Answer(id, Ok(decision)) => format!("answer {} {}", id.0, show_result(&decision.result)),
             Effect::Answer(id, Err(applied)) => format!("answer {} failed applied={applied:?}", id.0),
         }

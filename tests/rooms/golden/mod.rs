@@ -260,3 +260,8 @@ fn a_script_with_wrong_effects_is_detected() {
     let text = "# Rule 3.\nput me=n1 homes=n1,n2,n3 w=2\n> start\nfinished\n";
     assert_ne!(run(text), text);
 }
+
+/// `distance=80` is a round trip of 80 ms to the farthest replica.
+fn distance(words: &[&str]) -> Duration {
+    Duration::from_millis(options(words).get("distance").map_or(0, |ms| ms.parse().expect("a number")))
+}

@@ -14,6 +14,7 @@ pub fn put_plan(words: &[&str]) -> put::plan::Plan {
         homes: list(&o["homes"]),
         fallbacks: nodes(o.get("fallbacks").map_or("", String::as_str)),
         stand_in_after: Duration::from_micros(100),
+        distance: distance(words),
         w: number("w"),
         second: o.get("second").map(|homes| put::plan::Second { homes: list(homes), w: number("w2") }),
         makes_offers: words.contains(&"offers"),
@@ -164,7 +165,7 @@ fn failure(cause: &str, applied: &str) -> Box<Failure> {
 pub fn forward(words: &[&str]) -> Box<dyn Scripted> {
     let patience = forward::Patience::of(words.contains(&"request-id"), words.contains(&"sloppy"));
     let homes = nodes(&options(words)["homes"]);
-    let plan = forward::Plan { homes, deadline: Mono(1_000_000), patience };
+    let plan = forward::Plan { homes, deadline: Mono(1_000_000), patience, distance: distance(words) };
     Script::boxed(forward_event, forward_effect, forward::Forward::new(plan))
 }
 
@@ -173,6 +174,7 @@ fn forward_event(words: &[&str]) -> forward::Event {
         ["start"] => forward::Event::Start,
         ["not-taken"] => forward::Event::NotTaken,
         ["silent"] => forward::Event::Silent,
+        ["passed-over"] => forward::Event::PassedOver,
         ["failed", cause, applied] => forward::Event::Failed(failure(cause, applied)),
         other => panic!("no event of a forwarded write: {other:?}"),
     }

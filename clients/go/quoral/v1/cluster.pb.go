@@ -2525,7 +2525,10 @@ type StatusResponse struct {
 	// The other sites of each keyspace.
 	Sites []*SiteStatus `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
 	// Not set by releases below level 14.
-	Histories     *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
+	Histories *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
+	// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
+	// too few partitions.
+	ShapeNotes    []string `protobuf:"bytes,22,rep,name=shape_notes,json=shapeNotes,proto3" json:"shape_notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2703,6 +2706,13 @@ func (x *StatusResponse) GetSites() []*SiteStatus {
 func (x *StatusResponse) GetHistories() *HistoriesStatus {
 	if x != nil {
 		return x.Histories
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetShapeNotes() []string {
+	if x != nil {
+		return x.ShapeNotes
 	}
 	return nil
 }
@@ -5939,7 +5949,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\rR\adamaged\x12+\n" +
-	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xbd\x06\n" +
+	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xde\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -5968,7 +5978,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\trestoring\x18\x12 \x03(\tR\trestoring\x12@\n" +
 	"\x0funbuilt_indexes\x18\x13 \x03(\v2\x17.quoral.v1.UnbuiltIndexR\x0eunbuiltIndexes\x12+\n" +
 	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\x128\n" +
-	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\"\xdb\x01\n" +
+	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\x12\x1f\n" +
+	"\vshape_notes\x18\x16 \x03(\tR\n" +
+	"shapeNotes\"\xdb\x01\n" +
 	"\x0fHistoriesStatus\x12\x1b\n" +
 	"\twindow_ms\x18\x01 \x01(\x04R\bwindowMs\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x124\n" +

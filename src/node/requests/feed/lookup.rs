@@ -72,7 +72,7 @@ impl Coordinator {
                 } else if is_patient {
                     this.links.ask(node, request, FEED_ANSWER_WITHIN).await
                 } else {
-                    this.links.ask_unless_silent(node, request, FEED_ANSWER_WITHIN).await
+                    this.links.ask_unless_silent(node, request, FEED_ANSWER_WITHIN, || true).await
                 };
                 if matches!(&answer, Err(AskError::Refused(refusal)) if refusal.reason == Reason::OwnersChanged) {
                     this.maps.suspect_stale();

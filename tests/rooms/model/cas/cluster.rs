@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use quoral::quorum::cas::messages::Terms;
+use quoral::version::cas::receipts::Serial;
 use quoral::version::cas::version::BallotNumber;
 use quoral::version::hlc::Stamp;
 
@@ -47,6 +48,8 @@ pub struct Context {
 pub struct Progress {
     /// One bit for each request that has arrived.
     pub submitted: u8,
+    /// The requests that are on their way to node 0, each with the first version that was sent for it.
+    pub yielded: BTreeMap<usize, Option<Serial>>,
     pub retries: u8,
     pub copies: u8,
     pub faults: Vec<(usize, Fault)>,
@@ -127,6 +130,7 @@ impl Cluster<'_> {
     fn take(&mut self, step: Step) -> Option<()> {
         match step {
             Step::Submit(request) => self.submit(request)?,
+            Step::HandOver(request) => self.hand_over(request)?,
             Step::Begin(node) => self.begin(node),
             Step::Ask(node, replica) => self.ask(node, replica)?,
             Step::GiveUp(node) => self.give_up(node),
@@ -159,6 +163,7 @@ impl Cluster<'_> {
         let Progress { submitted, faults, jobs, slow_get, .. } = &*self.progress;
         let waiting = (0..self.setup.requests.len()).filter(|request| submitted & (1 << request) == 0);
         let mut steps: Vec<Step> = waiting.map(Step::Submit).collect();
+        steps.extend(self.progress.yielded.keys().copied().map(Step::HandOver));
         self.coordinator_steps(&mut steps);
         self.replica_steps(&mut steps);
         self.owner_steps(&mut steps);

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quoral::machine::Machine;
 use quoral::quorum::cas::messages::{
-    CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response, Terms,
+    Arrival, CommandId, Decision, Effect, Event, HeadStart, Plan, Poll, Response, Terms,
 };
 use quoral::quorum::cas::proposer::Proposer;
 use quoral::types::error::Applied;
@@ -95,7 +96,8 @@ fn command(setup: &Setup, request: usize) -> Command {
 }
 
 fn submission(setup: &Setup, request: usize) -> Event {
-    Event::Submit(CommandId(request as u64), command(setup, request), DEADLINE)
+    let arrival = if setup.requests[request].kind == Kind::Guest { Arrival::Guest } else { Arrival::Usual };
+    Event::Submit(CommandId(request as u64), command(setup, request), arrival, DEADLINE)
 }
 
 impl Cluster<'_> {
@@ -148,6 +150,21 @@ impl Cluster<'_> {
         Some(())
     }
 
+    pub fn hand_over(&mut self, request: usize) -> Option<()> {
+        (self.setup.has_batches || self.coordinators[0].machine.is_idle()).then_some(())?;
+        let arrival = match self.progress.edit().yielded.remove(&request)? {
+            Some(serial) if self.setup.keeps(Rule::YieldNamesVersion) => Arrival::Yielded(serial),
+            Some(_) | None => Arrival::Usual,
+        };
+        self.coordinator(0).requests.push(request);
+        let id = CommandId(request as u64);
+        self.feed(0, Mono(0), Event::Submit(id, command(self.setup, request), arrival, DEADLINE));
+        if !self.setup.has_batches {
+            self.begin(0);
+        }
+        Some(())
+    }
+
     pub fn begin(&mut self, node: usize) {
         let epoch = self.replicas[node].epoch;
         let owners = &self.context.epochs[epoch];
@@ -177,6 +194,7 @@ impl Cluster<'_> {
                 has_room: true,
                 quick,
                 is_usual_coordinator: false,
+                distance: Duration::ZERO,
                 logging: Logging::UNKNOWN,
                 moment,
                 random: 0,
@@ -284,6 +302,12 @@ impl Cluster<'_> {
                     self.sent.edit()[at].spares_sender = false;
                 }
                 Effect::Decided => {}
+                Effect::Yield(id, sent_in) => {
+                    let coordinator = self.coordinator(node);
+                    coordinator.request = None;
+                    coordinator.requests.retain(|other| *other != id.0 as usize);
+                    self.progress.edit().yielded.insert(id.0 as usize, sent_in);
+                }
                 Effect::Answer(id, answer) => self.answer(node, id.0 as usize, answer),
             }
         }

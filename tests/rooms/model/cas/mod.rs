@@ -24,6 +24,7 @@
 mod cluster;
 mod coordinator;
 mod gets;
+mod guests;
 mod history;
 mod jobs;
 mod owners;

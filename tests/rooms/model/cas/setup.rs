@@ -17,6 +17,8 @@ pub enum Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     First,
+    /// A first attempt that its coordinator yields to node 0 if there is a rival.
+    Guest,
     /// Another attempt of the request with this number. It may overtake that one.
     RepeatOf(usize),
     /// A get that asks one replica after the other, and no coordinator.
@@ -54,6 +56,8 @@ pub enum Fault {
 pub enum Step {
     /// The request with this number arrives.
     Submit(usize),
+    /// The yielded request with this number arrives at node 0.
+    HandOver(usize),
     /// This coordinator gets a plan.
     Begin(usize),
     /// The present request of a coordinator reaches a replica, and the answer comes back.
@@ -117,6 +121,7 @@ pub enum Rule {
     RefusalIsFinal,
     OwnVoteIsSecond,
     TicketIsChecked,
+    YieldNamesVersion,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -180,7 +185,7 @@ impl Setup {
     pub fn first_attempt(&self, request: usize) -> usize {
         match self.requests[request].kind {
             Kind::RepeatOf(first) => first,
-            Kind::First | Kind::SlowGet | Kind::Purge => request,
+            Kind::First | Kind::Guest | Kind::SlowGet | Kind::Purge => request,
         }
     }
 

@@ -51,6 +51,7 @@ impl World {
             fallbacks: (0..setup.nodes).filter(is_fallback).map(id).collect(),
             homes: first.homes.clone(),
             stand_in_after: Duration::ZERO,
+            distance: Duration::ZERO,
             w: first.w,
             second,
             // This model has no stamps.

@@ -123,6 +123,7 @@ impl Cluster {
             homes: homes(first),
             fallbacks: Vec::new(),
             stand_in_after: Duration::ZERO,
+            distance: Duration::ZERO,
             w: first.majority(),
             second: second.map(|list| Second { homes: homes(list), w: list.majority() }),
             makes_offers: true,
