@@ -9,6 +9,8 @@
 //! 3. While the disk of the node is too full, copies take no pages that may wait. All else goes on: a comparison brings
 //!    little, and what is deleted makes room.
 //! 4. A copy that has set an alarm hears it at that time. A later alarm of the same copy replaces the earlier one.
+//! 5. Beside these, up to [`SMALL_TRANSFERS`] small copies have their turn. So a change costs bytes, and not a round trip and a sync
+//!    for each keyspace in each partition. What a small copy can't do now waits like any other task.
 //!
 //! Invariant: nothing that a copy wants is forgotten.
 
@@ -17,19 +19,21 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::machine::Machine;
 use crate::ring::transition::partition_copy::{self, TakePage};
 use crate::types::ids::TreeId;
-use crate::types::limits::TRANSFERS;
+use crate::types::limits::{SMALL_TRANSFERS, TRANSFERS};
 use crate::types::time::Mono;
 
 /// What a copy wants.
 pub type Task = (TreeId, partition_copy::Effect);
 
-/// The two kinds of work. They don't wait for each other.
+/// The kinds of work. They don't wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
     /// To take pages, or to compare.
     Copying,
     /// To hand on or delete an outdated copy.
     Leaving,
+    /// Any of these for a small copy.
+    Small,
 }
 
 /// What can happen to the agenda.
@@ -38,6 +42,8 @@ pub enum Event {
     /// Some copies want something. If work has ended, this must come first: a copy that wants its next page then keeps its
     /// turn.
     Wanted(Vec<Task>),
+    /// The same for copies that are small, or that find out whether they are.
+    WantedBySmall(Vec<Task>),
     /// Some work has ended. If it could not be done now, the task is there again.
     Ended(Work, Option<Task>),
     /// Whether the disk of the node is too full for more partitions.
@@ -71,6 +77,7 @@ pub struct Agenda {
     is_crowded: bool,
     /// What outdated copies want.
     outdated: VecDeque<Task>,
+    small: VecDeque<Task>,
     alarms: BTreeMap<TreeId, Mono>,
     /// The time of the last `Arm`, until it comes.
     wake: Option<Mono>,
@@ -78,6 +85,8 @@ pub struct Agenda {
     copying: usize,
     /// Whether an outdated copy is handed on or deleted now.
     is_leaving: bool,
+    /// How many small copies have their turn now.
+    running_small: usize,
 }
 
 impl Agenda {
@@ -101,8 +110,8 @@ impl Agenda {
 
     /// How many tasks are being carried out or wait for their turn.
     pub fn left(&self) -> usize {
-        let wait = self.begun.len() + self.new.len() + self.outdated.len();
-        wait + self.copying + usize::from(self.is_leaving)
+        let wait = self.begun.len() + self.new.len() + self.outdated.len() + self.small.len();
+        wait + self.copying + self.running_small + usize::from(self.is_leaving)
     }
 
     fn ring(&mut self, now: Mono, effects: &mut Vec<Effect>) {
@@ -116,14 +125,26 @@ impl Agenda {
         });
     }
 
+    fn must_wait_for_room(&self, (_, task): &Task) -> bool {
+        self.is_crowded && matches!(task, partition_copy::Effect::Take(TakePage { may_wait: true, .. }))
+    }
+
     /// Begins as much as the rules allow.
     fn begin(&mut self, effects: &mut Vec<Effect>) {
+        while self.running_small < SMALL_TRANSFERS
+            && let Some(task) = self.small.pop_front()
+        {
+            if self.must_wait_for_room(&task) {
+                self.held_back.push_back(task);
+                continue;
+            }
+            self.running_small += 1;
+            effects.push(Effect::Begin(Work::Small, task));
+        }
         while self.copying < TRANSFERS
             && let Some(task) = self.begun.pop_front().or_else(|| self.new.pop_front())
         {
-            if self.is_crowded
-                && matches!(task.1, partition_copy::Effect::Take(TakePage { may_wait: true, .. }))
-            {
+            if self.must_wait_for_room(&task) {
                 self.held_back.push_back(task);
                 continue;
             }
@@ -151,10 +172,12 @@ impl Machine for Agenda {
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Wanted(tasks) => tasks.into_iter().for_each(|task| self.add(task)),
+            Event::WantedBySmall(tasks) => self.small.extend(tasks),
             Event::Ended(work, again) => {
                 match work {
                     Work::Copying => self.copying -= 1,
                     Work::Leaving => self.is_leaving = false,
+                    Work::Small => self.running_small -= 1,
                 }
                 again.into_iter().for_each(|task| self.add(task));
             }
@@ -177,6 +200,7 @@ impl Machine for Agenda {
             self.outdated.is_empty() || self.is_leaving,
             "an outdated copy waits although it could begin"
         );
+        assert!(self.small.is_empty() || self.running_small == SMALL_TRANSFERS, "a small copy waits");
         assert!(self.is_crowded || self.held_back.is_empty(), "a copy waits for room although there is some");
         assert!(self.alarms.is_empty() || self.wake.is_some(), "an alarm would never be heard");
     }

@@ -15,6 +15,8 @@
 //!    (`antientropy`). That finds what the source did not have, and what was written meanwhile. If nothing differs,
 //!    it costs one message. Only then does the tree count in reads (`replica::refill`).
 //!
+//! Before that, it asks for hundreds of trees at a time, and gets each that is small. Most trees are, in a cluster with many keyspaces.
+//!
 //! So a transfer only saves work. If one leaves out a record, the comparison brings it.
 //!
 //! Records are merged with those that are stored, and never replace them. Clients write to the tree during the

@@ -28,6 +28,20 @@ pub struct TransferPage {
 /// The damaged records that a page has left out: their storage keys, and what is wrong with them.
 pub type LeftOut = Vec<(Vec<u8>, LoadError)>;
 
+/// Reads a whole tree, if it has at most `bytes` bytes. Otherwise the page is empty, and says that there is more.
+pub fn small_tree(
+    storage: &dyn Storage,
+    tree: TreeId,
+    bytes: usize,
+) -> Result<(TransferPage, LeftOut), StorageError> {
+    let (page, left_out) = page(storage, tree, &[], TRANSFER_RECORDS, bytes)?;
+    let size: usize = page.entries.iter().map(|(_, record)| record.len()).sum();
+    if page.more || size > bytes {
+        return Ok((TransferPage { more: true, ..TransferPage::default() }, left_out));
+    }
+    Ok((page, left_out))
+}
+
 /// Reads the records of a tree that come after the key `after` (without partition and keyspace), at most
 /// `records` of them with `bytes` bytes together. The first record may be larger than that.
 pub fn page(

@@ -472,6 +472,11 @@ pub const TRANSFERS: usize = 4;
 /// How many trees a node receives from the same other node at a time, and how many pages a node reads for others
 /// at a time. So the work is shared by several sources, and clients of each notice little.
 pub const TRANSFERS_OF_SOURCE: usize = 2;
+/// How many small trees a node receives, compares or deletes at a time. They share messages, syncs and round trips.
+pub const SMALL_TRANSFERS: usize = 256;
+/// A tree is small if it has at most this many bytes when it is received, or this many records afterwards.
+pub const SMALL_TREE_BYTES: usize = 16 << 10;
+pub const SMALL_TREE_RECORDS: u64 = 256;
 /// The most trees in one peer request about copies.
 pub const COPIES_ASKED: usize = 10_000;
 /// The most records in a usual page of a transfer.

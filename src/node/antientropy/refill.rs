@@ -30,10 +30,9 @@ use crate::ring::preflist::homes;
 use crate::storage::Batch;
 use crate::telemetry::workers::Work;
 use crate::types::ids::{NodeId, TreeId};
+use crate::types::limits::SMALL_TRANSFERS;
 use crate::types::policy::Conflicts;
 
-/// The trees are refilled in groups of this size.
-const AT_A_TIME: usize = 8;
 /// How often the progress is stored.
 const STORED_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two rounds. Trees are left when another node is away.
@@ -173,8 +172,8 @@ impl Refiller {
         self.await_earlier_puts(&map, awaited).await;
         let mut stored = Instant::now();
         let mut to_store = None;
-        // The trees are refilled one after the other, each from all peers. So the first trees are complete
-        // soon.
+        // The trees are refilled in groups, each from all peers. So the first trees are complete soon. Most are equal after
+        // their transfer, and one message shows that for a whole group.
         let mut wanted: BTreeMap<TreeId, Vec<(NodeId, SharedTree)>> = BTreeMap::new();
         for peer in map.layout.members.iter().map(|member| member.id).filter(|id| *id != me) {
             let all = shared_trees(&map, me, peer, Selection::default());
@@ -186,7 +185,7 @@ impl Refiller {
         self.keep_fenced(&map, &mut wanted, fenced).await;
         unpaged.hold_back(&self.maps, &self.links, &mut wanted).await;
         let wanted: Vec<Vec<(NodeId, SharedTree)>> = wanted.into_values().collect();
-        for some in wanted.chunks(AT_A_TIME) {
+        for some in wanted.chunks(SMALL_TRANSFERS) {
             let mut of_peers: BTreeMap<NodeId, Vec<SharedTree>> = BTreeMap::new();
             for (peer, one) in some.iter().flatten() {
                 of_peers.entry(*peer).or_default().push(*one);

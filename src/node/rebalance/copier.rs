@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
 use super::receiver::{CopyRequest, ReceiverParts, TransferRequest};
+use crate::antientropy::forest::Forest;
 use crate::antientropy::progress::{Progress, Purpose};
 use crate::antientropy::shared::SharedTree;
 use crate::antientropy::tree::Salt;
@@ -21,7 +22,7 @@ use crate::machine::Machine;
 use crate::node::antientropy::exchange::{ExchangeParts, Talk};
 use crate::node::peers::consents::copy_consents;
 use crate::node::peers::links::Contact;
-use crate::rebalance::agenda::{self, Agenda};
+use crate::rebalance::agenda::{self, Agenda, Task};
 use crate::replica::sweep;
 use crate::ring::preflist::homes;
 use crate::ring::transition::partition_copy::{Effect, Event, TakePage};
@@ -30,6 +31,7 @@ use crate::rpc::messages::owners::{AskCopies, BasedOn};
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
+use crate::types::limits::SMALL_TREE_RECORDS;
 use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 
@@ -104,7 +106,9 @@ impl Copier {
             agenda.step(clock.mono(), agenda::Event::Disk { is_crowded }, &mut effects);
             // A partition copy whose work has ended may want the next page already. So this comes before the end of its
             // work.
-            agenda.step(clock.mono(), agenda::Event::Wanted(committer.take_effects()), &mut effects);
+            let (small, others) = self.parts.by_size(committer.take_effects()).await;
+            agenda.step(clock.mono(), agenda::Event::Wanted(others), &mut effects);
+            agenda.step(clock.mono(), agenda::Event::WantedBySmall(small), &mut effects);
             if let Some(event) = event {
                 agenda.step(clock.mono(), event, &mut effects);
             }
@@ -114,7 +118,7 @@ impl Copier {
                     agenda::Effect::Begin(work, (tree, task)) => {
                         let parts = self.parts.clone();
                         works.spawn(async move {
-                            let again = parts.carry_out(tree, task).await;
+                            let again = parts.carry_out(tree, task, work == agenda::Work::Small).await;
                             (work, again.map(|task| (tree, task)))
                         });
                     }
@@ -139,8 +143,28 @@ impl Copier {
 }
 
 impl CopierParts {
+    /// The tasks of small copies, and all others. A first page finds out whether its copy is small.
+    async fn by_size(&self, tasks: Vec<Task>) -> (Vec<Task>, Vec<Task>) {
+        if tasks.is_empty() {
+            return Default::default();
+        }
+        let may_ask_for_small = self.receiver.map.borrow().level.brings().small_trees;
+        let committer = self.receiver.committer.clone();
+        let is_small = move |forest: &Forest, (tree, task): &Task| match task {
+            Effect::Take(TakePage { after, .. }) => may_ask_for_small && after.is_none(),
+            Effect::Compare(_) | Effect::HandOn | Effect::Delete => {
+                forest.root(*tree).is_some_and(|(_, items)| items <= SMALL_TREE_RECORDS)
+            }
+            Effect::Arm(_) => false,
+        };
+        let sort = move || {
+            committer.with_forest(|forest| tasks.into_iter().partition(|task| is_small(forest, task)))
+        };
+        self.exchange.mode.run_apart(sort).await.expect("a task that is lost would stop the change for ever")
+    }
+
     /// Does one thing that a partition copy wants, and tells it how it ended. Returns what must be tried again later.
-    async fn carry_out(&self, tree: TreeId, effect: Effect) -> Option<Effect> {
+    async fn carry_out(&self, tree: TreeId, effect: Effect, is_small: bool) -> Option<Effect> {
         if let Effect::Take(TakePage { ticket, .. }) | Effect::Compare(ticket) = &effect {
             // The commit thread gets each cluster map first, and the rest of the node a moment later.
             let mut map = self.receiver.map.clone();
@@ -148,7 +172,7 @@ impl CopierParts {
         }
         let event = match effect {
             Effect::Take(TakePage { ticket, after, .. }) => {
-                match self.take(tree, ticket, after.unwrap_or_default()).await {
+                match self.take(tree, ticket, after.unwrap_or_default(), is_small).await {
                     // The commit thread has told the partition copy of the page, together with its records.
                     true => return None,
                     false => Event::Failed(ticket),
@@ -186,12 +210,13 @@ impl CopierParts {
         None
     }
 
-    async fn take(&self, tree: TreeId, ticket: Ticket, after: bytes::Bytes) -> bool {
+    async fn take(&self, tree: TreeId, ticket: Ticket, after: bytes::Bytes, only_if_small: bool) -> bool {
         let Some(owners) = self.receiver.map.borrow().owners_of(tree) else { return false };
         let request = TransferRequest {
             tree,
             source: ticket.source.node,
             after: after.to_vec(),
+            only_if_small,
             copy: Some(CopyRequest { ticket, owners }),
         };
         self.receiver.take(request).await.is_stored()

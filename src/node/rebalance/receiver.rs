@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -36,7 +37,7 @@ use crate::storage::{StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
-use crate::types::limits::TRANSFER_TURN;
+use crate::types::limits::{SMALL_TRANSFERS, SMALL_TREE_BYTES, TRANSFER_TURN};
 use crate::types::time::Mono;
 use crate::version::codec;
 
@@ -79,6 +80,8 @@ pub struct TransferRequest {
     pub source: NodeId,
     /// The page begins after this key.
     pub after: Vec<u8>,
+    /// Whether the whole tree is wanted if it is small, and else nothing of it.
+    pub only_if_small: bool,
     /// Given if a partition copy of this node asks, because the owners of the partition change.
     pub copy: Option<CopyRequest>,
 }
@@ -103,14 +106,17 @@ impl ReceiverParts {
 
     /// Does the same as [`ReceiverParts::take`]. Returns also how many bytes the page had.
     async fn take_page(&self, request: TransferRequest) -> (Outcome, u64) {
-        let TransferRequest { tree, source, after, copy } = request;
+        let TransferRequest { tree, source, after, only_if_small, copy } = request;
         let condition = match (copy, self.map.borrow().owners_of(tree)) {
             (Some(copy), _) => Condition::Accepts(tree, copy.ticket),
             // This node may give the partition away and delete its copy before the page comes. Nothing would delete those records.
             (None, Some(owners)) => Condition::Agrees(tree, owners),
             (None, None) => return (Outcome::Failed, 0),
         };
-        let (records, bytes) = self.with_pace(|pace| (pace.records(), pace.bytes()));
+        let (records, bytes) = match only_if_small {
+            true => (0, SMALL_TREE_BYTES),
+            false => self.with_pace(|pace| (pace.records(), pace.bytes())),
+        };
         let began = self.clock.mono();
         // The age of the page counts from here, before any record in it is read.
         let until = began + self.message_age;
@@ -149,9 +155,12 @@ impl ReceiverParts {
             }
         };
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        let waited = Duration::from_micros(answered.micros_since(began));
+        // The source has not worked while the messages were on their way, or while a small tree waited for the many others.
+        let distance = self.links.distances().of(source);
         let event = pace::Event::Stored {
             bytes,
-            answered_in: Duration::from_micros(answered.micros_since(began)),
+            answered_in: if only_if_small { stored_in } else { waited.saturating_sub(distance) },
             stored_in,
             is_busy,
             is_planned: copy.is_some(),
@@ -293,8 +302,39 @@ impl Run {
         Run { parts, machine: Transfers::default(), positions, requests: JoinSet::new(), wake: None }
     }
 
+    /// Receives the trees that are small, many at a time. The machine gets all others, and those that have failed here.
+    async fn take_small_trees(&mut self) {
+        let map = self.parts.map.borrow().clone();
+        if !map.level.brings().small_trees {
+            return;
+        }
+        let parts = self.parts.clone();
+        let request = |wanted: Wanted| {
+            let mut up = wanted.sources;
+            up.retain(|source| parts.links.up(*source).is_some());
+            let source = *up.get(usize::from(wanted.tree.partition.0).checked_rem(up.len())?)?;
+            let request = TransferRequest {
+                tree: wanted.tree,
+                source,
+                after: Vec::new(),
+                only_if_small: true,
+                copy: None,
+            };
+            (wanted.position == Position::default()).then_some(request)
+        };
+        let requests: Vec<TransferRequest> = self.wanted(&map).into_iter().filter_map(request).collect();
+        let takes = stream::iter(requests).map(|request| async { (request.tree, parts.take(request).await) });
+        let mut outcomes = takes.buffer_unordered(SMALL_TRANSFERS);
+        while let Some((tree, outcome)) = outcomes.next().await {
+            if matches!(outcome, Outcome::Stored(_, false)) {
+                self.positions.insert(tree, Position::End);
+            }
+        }
+    }
+
     /// Receives trees until the refill has ended.
     async fn run(mut self) {
+        self.take_small_trees().await;
         let mut contacts = self.parts.links.contacts();
         let mut maps = self.parts.map.clone();
         contacts.mark_changed();
@@ -356,7 +396,7 @@ impl Run {
             match effect {
                 Effect::Ask(tree, source, after) => {
                     let parts = self.parts.clone();
-                    let request = TransferRequest { tree, source, after, copy: None };
+                    let request = TransferRequest { tree, source, after, only_if_small: false, copy: None };
                     self.requests.spawn(async move { (tree, parts.take(request).await) });
                 }
                 Effect::Compare(tree) => self.parts.refill.hold_back(tree, false),

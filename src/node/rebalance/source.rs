@@ -116,7 +116,10 @@ impl Source {
         let keyspace = request.tree.keyspace;
         let read = self.mode.run_apart(move || {
             let TransferRecords { tree, after, records, bytes } = request;
-            transfer::page(committer.storage(), tree, &after, records, bytes)
+            match records {
+                0 => transfer::small_tree(committer.storage(), tree, bytes),
+                _ => transfer::page(committer.storage(), tree, &after, records, bytes),
+            }
         });
         let read = read.await.ok_or_else(storage_failed)?;
         let (page, left_out) = read.map_err(|error| PeerRefusal::storage(error.to_string()))?;

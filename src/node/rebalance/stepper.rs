@@ -28,6 +28,8 @@ use crate::types::limits::COPIES_ASKED;
 
 /// How often the nodes are asked while a change goes on.
 const EVERY: Duration = Duration::from_millis(250);
+/// They report on each tree. So with many keyspaces they are asked less often, by up to this factor.
+const SLOWEST: usize = 20;
 /// How long another node may take for its answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -108,7 +110,8 @@ impl Stepper {
                 continue;
             }
             if !self.maps.leads(&self.links) || !self.step(&map).await {
-                tokio::time::sleep(EVERY).await;
+                let trees = map.moving_partitions() * map.keyspaces.len();
+                tokio::time::sleep(EVERY * (1 + trees / COPIES_ASKED).min(SLOWEST) as u32).await;
             }
         }
     }

@@ -64,6 +64,9 @@ impl Committer {
         page: &Arc<IncomingPage>,
         condition: Option<Condition>,
     ) -> Result<AddedTable, Cause> {
+        if page.records.is_empty() {
+            return Ok(AddedTable::default());
+        }
         let shared = page.clone();
         let table = self.on_background_thread(move |committer, storage| {
             committer.writer().prepare_table(storage, &shared)

@@ -135,7 +135,11 @@ impl ClusterMap {
         let quorum = self.quorum(keyspace, assignment.owners.len());
         let created = self.layout.owners.created(keyspace.id);
         let me = self.layout.index(node)?;
-        Some(Stake::of(self.version, &assignment, quorum, me, created, |at| self.id_of(at)))
+        let mut stake = Stake::of(self.version, &assignment, quorum, me, created, |at| self.id_of(at));
+        // The pages come from the first source, and bytes between zones are slower and are paid for.
+        let zone_of = |node: NodeId| self.member(node).map(|member| &member.zone);
+        stake.sources.sort_by_key(|source| zone_of(source.node) != zone_of(node));
+        Some(stake)
     }
 
     fn id_of(&self, index: u16) -> NodeId {

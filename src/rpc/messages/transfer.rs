@@ -15,7 +15,7 @@ pub struct TransferRecords {
     /// Only records after this key are wanted. It is a key without partition and keyspace, or empty at the
     /// beginning of the tree.
     pub after: Vec<u8>,
-    /// The most records in the answer.
+    /// The most records in the answer. 0 asks for the whole tree if it fits, and else for none of it (level 15).
     pub records: usize,
     /// The most bytes in the answer. A single record may be larger.
     pub bytes: usize,

@@ -29,6 +29,7 @@ const _: () = assert!(ENVELOPE_BYTES < MESSAGE_BYTES_MAX && SCAN_PAGE_BYTES < ME
 const _: () = assert!(HINT_WINDOW_BYTES.0 < HINT_WINDOW_BYTES.1 && HINT_WINDOW_BYTES.1 < LINK_BYTES as u64);
 const _: () = assert!(SWEEP_RECORDS <= COMMIT_GROUP && SWEEP_REST.0 < SWEEP_REST.1);
 const _: () = assert!(TRANSFERS_OF_SOURCE <= TRANSFERS);
+const _: () = assert!(SMALL_TRANSFERS * SMALL_TREE_BYTES <= TRANSFERS * TRANSFER_BYTES);
 const _: () = assert!(TRANSFER_LARGE * TRANSFER_BYTES < MESSAGE_BYTES_MAX);
 const _: () = assert!(TIMEOUT_MAX.as_millis() < MESSAGE_AGE_MAX.as_millis());
 const _: () = assert!(NODES_MAX < u16::MAX as usize);

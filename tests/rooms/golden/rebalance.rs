@@ -125,6 +125,8 @@ fn agenda_event(words: &[&str]) -> agenda::Event {
     let again = || words.get(2).map(|text| task(text));
     match words {
         ["wanted", tasks @ ..] => agenda::Event::Wanted(tasks.iter().map(|text| task(text)).collect()),
+        ["small", tasks @ ..] => agenda::Event::WantedBySmall(tasks.iter().map(|text| task(text)).collect()),
+        ["ended", "small", ..] => agenda::Event::Ended(Work::Small, again()),
         ["ended", "copying", ..] => agenda::Event::Ended(Work::Copying, again()),
         ["ended", "leaving", ..] => agenda::Event::Ended(Work::Leaving, again()),
         ["disk", how] => agenda::Event::Disk { is_crowded: *how == "crowded" },
