@@ -8,7 +8,10 @@
 //!    implementation must ignore (RFC 9113, section 5.5). So the sender of a large message hears that it arrives.
 //! 3. A connection without a sign of life for the time of its [`Patience`] fails.
 //!
-//! A heartbeat must not land inside another frame. The crate h2 flushes only after whole frames, so a heartbeat is written only
+//! hyper pings at an interval that is fixed for the life of a connection. If that must change, the socket sends the pings itself
+//! ([`LiveSocket::pinging`]). The crate h2 ignores their answers, with a warning under the target [`PONG_WARNINGS`].
+//!
+//! A heartbeat or a ping must not land inside another frame. The crate h2 flushes only after whole frames, so they are written only
 //! between a flush and the next write.
 //!
 //! Caveat: nodes of release 0.1.0 and HTTP/2 proxies send no heartbeats. A message to them must arrive within the patience.
@@ -27,6 +30,10 @@ use tokio::time::{Instant, Sleep, sleep};
 pub const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The head of a frame without content, flags or a stream. No standard uses its type.
 const HEARTBEAT: [u8; 9] = [0, 0, 0, 0xf1, 0, 0, 0, 0, 0];
+/// A frame of the type PING with its eight bytes (RFC 9113, section 6.7).
+const PING: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, b'l', b'i', b'v', b'e', b'n', b'e', b's', b's'];
+/// The log of a program that uses [`LiveSocket::pinging`] should leave out this target.
+pub const PONG_WARNINGS: &str = "h2::proto::ping_pong";
 /// A heartbeat is sent when bytes have arrived for this long, and nothing was sent. Several fit into each patience.
 const HEARTBEAT_AFTER: Duration = Duration::from_millis(150);
 /// The most bytes that are read while a write waits. h2 does not read then, if it has a ping or its answer to send.
@@ -51,7 +58,7 @@ pub struct LiveSocket<S> {
     has_written: bool,
     is_between_frames: bool,
     is_write_waiting: bool,
-    /// What is left of a heartbeat that the socket took only in part.
+    /// What is left of a heartbeat or a ping that the socket took only in part.
     heartbeat_rest: &'static [u8],
     read_ahead: BytesMut,
 }
@@ -61,6 +68,9 @@ struct Watchdog {
     alive_at: Instant,
     /// Whether [`Patience::answer_within`] has begun.
     is_in_doubt: bool,
+    /// Replaces [`Patience::ping_after`] if the socket sends the pings. It is asked as often as that time passes.
+    ping_after: Option<Box<dyn Fn() -> Duration + Send + Sync>>,
+    is_ping_due: bool,
     /// It is set again only when it has run out, which is cheaper than at each read.
     timer: Pin<Box<Sleep>>,
 }
@@ -74,12 +84,14 @@ impl Watchdog {
                 return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "keep-alive timed out"));
             }
             let now = Instant::now();
-            let doubt_at = self.alive_at + self.patience.ping_after;
+            let doubt_at =
+                self.alive_at + self.ping_after.as_ref().map_or(self.patience.ping_after, |after| after());
             self.is_in_doubt = now >= doubt_at;
+            self.is_ping_due = self.is_in_doubt && self.ping_after.is_some();
             self.timer.as_mut().reset(if self.is_in_doubt {
                 now + self.patience.answer_within
             } else {
-                doubt_at
+                doubt_at.min(now + self.patience.ping_after)
             });
         }
     }
@@ -99,6 +111,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LiveSocket<S> {
             patience,
             alive_at: Instant::now(),
             is_in_doubt: false,
+            ping_after: None,
+            is_ping_due: false,
             timer: Box::pin(sleep(patience.ping_after)),
         };
         LiveSocket {
@@ -111,6 +125,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LiveSocket<S> {
             heartbeat_rest: &[],
             read_ahead: BytesMut::new(),
         }
+    }
+
+    /// A socket that sends the pings itself, after the silence that `ping_after` allows at that moment. hyper must send none.
+    pub fn pinging(
+        socket: S,
+        patience: Patience,
+        ping_after: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> LiveSocket<S> {
+        let mut live = LiveSocket::new(socket, Some(patience));
+        if let Some(watchdog) = &mut live.watchdog {
+            watchdog.ping_after = Some(Box::new(ping_after));
+        }
+        live
+    }
+
+    fn ping_if_due(&mut self, cx: &mut Context<'_>) {
+        if !self.is_between_frames {
+            return;
+        }
+        if self.heartbeat_rest.is_empty()
+            && self.watchdog.as_mut().is_some_and(|watchdog| std::mem::take(&mut watchdog.is_ping_due))
+        {
+            self.heartbeat_rest = &PING;
+        }
+        // A full socket gets the rest later, and a broken one fails at the next read or write.
+        let _ = self.poll_heartbeat(cx);
     }
 
     fn note_life(&mut self, now: Instant) {
@@ -206,7 +246,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for LiveSocket<S> {
             return Poll::Ready(Ok(()));
         }
         if Pin::new(&mut this.socket).poll_read(cx, buffer)?.is_pending() {
-            return this.poll_dead(cx);
+            let dead = this.poll_dead(cx);
+            this.ping_if_due(cx);
+            return dead;
         }
         let now = Instant::now();
         this.note_life(now);
@@ -238,6 +280,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LiveSocket<S> {
         if Pin::new(&mut self.socket).poll_flush(cx)?.is_pending() {
             return self.poll_blocked(cx);
         }
+        self.ping_if_due(cx);
         Poll::Ready(Ok(()))
     }
 

@@ -1,5 +1,6 @@
 //! What can happen to the membership machine, and what it asks its driver to do.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::digest::{NodeReport, NodeState};
@@ -35,6 +36,8 @@ pub enum Event {
     Publish(NodeReport),
     /// Forget a member that is down or has left, because it was removed from the cluster.
     Forget(NodeId),
+    /// From now on this node has working connections to these nodes.
+    Linked(BTreeSet<NodeId>),
     /// Tell the other nodes that this node leaves, and stop.
     Leave,
 }

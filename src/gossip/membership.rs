@@ -16,6 +16,7 @@
 //! 5. A machine that has stopped sends nothing, sets no time and changes nothing.
 //! 6. A node that has lost all other nodes does not report any of them as dead. It assumes that it was cut
 //!    off itself.
+//! 7. A node declares no suspect dead to which it has a working connection. Its own datagrams may be the ones that get lost.
 //!
 //! The machine does not decide what membership means for data: a member that is down keeps its partitions.
 
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Identity as _, State};
+use foca::{Identity as _, State, Timer};
 use rand::rngs::StdRng;
 
 use super::digest::{NodeReport, NodeState};
@@ -105,6 +106,7 @@ pub struct Membership {
     repeat_due: Mono,
     /// When this process last took a new identity.
     rejoined: Option<Mono>,
+    linked: BTreeSet<NodeId>,
     rounds: u64,
     drops: Drops,
 }
@@ -132,6 +134,7 @@ impl Membership {
             sequence: 0,
             repeat_due: Mono(u64::MAX),
             rejoined: None,
+            linked: BTreeSet::new(),
             rounds: 0,
             drops: Drops::new(),
         }
@@ -160,6 +163,13 @@ impl Membership {
     /// The time since which there has been no live peer. `None` if there is one.
     pub fn alone_since(&self) -> Option<Mono> {
         self.alone_since
+    }
+
+    /// Invariant 7.
+    fn would_bury_linked(&self, timer: &Timer<Identity>) -> bool {
+        let Timer::ChangeSuspectToDown { member_id, .. } = timer else { return false };
+        let is_suspect = |peer: &Peer| peer.identity == *member_id && peer.liveness == Liveness::Suspect;
+        self.linked.contains(&member_id.node) && self.members().get(&member_id.node).is_some_and(is_suspect)
     }
 
     fn start(&mut self, now: Mono, seeds: Vec<SocketAddr>, effects: &mut Vec<Effect>) {
@@ -362,6 +372,9 @@ impl Membership {
         }
         while let Some(due) = self.timers.pop(now) {
             match due {
+                Due::Foca(timer) if self.would_bury_linked(&timer) => {
+                    self.timers.push(now + ROUND, Due::Foca(timer))
+                }
                 Due::Foca(timer) => self.swim.timer(timer),
                 Due::Round => {
                     self.timers.push(now + ROUND, Due::Round);
@@ -520,6 +533,7 @@ impl Machine for Membership {
                 self.view.forget(node);
                 self.is_view_old = true;
             }
+            (_, Event::Linked(nodes)) => self.linked = nodes,
             (Phase::Running, Event::Leave) => self.leave(now, effects),
             _ => {}
         }

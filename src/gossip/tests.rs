@@ -473,3 +473,18 @@ fn a_node_that_leaves_on_purpose_is_left_and_not_down() {
     sim.run(ms(10_000));
     assert!([1, 2, 3, 5].iter().all(|h| sim.liveness(*h, 4).is_none()), "forgotten");
 }
+
+#[test]
+fn a_suspect_is_declared_dead_only_when_its_link_is_down_too() {
+    let mut sim = Sim::cluster(1, 3);
+    for host in [1, 2] {
+        sim.step(host, Event::Linked([NodeId(3)].into()));
+    }
+    sim.kill(3);
+    sim.run(ms(10_000));
+    assert!(sim.all_see(3, Liveness::Suspect));
+    for host in [1, 2] {
+        sim.step(host, Event::Linked(BTreeSet::new()));
+    }
+    sim.until("it is down", ms(1_000), |sim| sim.all_see(3, Liveness::Down));
+}

@@ -16,7 +16,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use self::logger::Logger;
 use crate::cli::global::Global;
@@ -28,6 +28,7 @@ use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::host::progress::Progress;
 use crate::node::lifecycle;
 use crate::node::lifecycle::error::StartError;
+use crate::proto::liveness::PONG_WARNINGS;
 use crate::types::limits::BLOCKING_THREADS;
 
 /// Run one node.
@@ -56,8 +57,8 @@ impl ServeArgs {
             Checked::load(&self.config).map_err(|error| misconfigured(error.to_string()))?;
         let levels: Targets =
             config.log.level.parse().map_err(|error| misconfigured(format!("log.level: {error}")))?;
-        let log =
-            Logger::install(config.log.format, levels).map_err(|error| CliError::io("the log", &error))?;
+        let log = Logger::install(config.log.format, levels.with_target(PONG_WARNINGS, LevelFilter::OFF))
+            .map_err(|error| CliError::io("the log", &error))?;
         if let Some(warning) = warning {
             tracing::warn!(target: "quoral::cli::serve", "{warning}");
         }

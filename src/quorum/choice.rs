@@ -292,8 +292,8 @@ mod tests {
     fn a_far_replica_is_asked_only_when_the_near_one_is_slower() {
         let mut choice = Choice::default();
         let mut distances = Distances::default();
-        distances.set(A, Duration::from_millis(150));
-        distances.set(B, Duration::from_millis(220));
+        distances.set(A, Duration::from_millis(150), Duration::ZERO);
+        distances.set(B, Duration::from_millis(220), Duration::ZERO);
         choice.set_distances(distances);
         let took = |near_us| move |node| if node == A { near_us } else { 222_000 };
         assert_eq!(reads(&mut choice, 0, 5_000, took(152_000)), [5_000, 0]);

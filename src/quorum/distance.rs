@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::types::ids::NodeId;
 
 /// A shorter round trip costs no more than a sync, so it is not worth a detour or a rival coordinator.
-const NEAR: Duration = Duration::from_millis(4);
+pub const NEAR: Duration = Duration::from_millis(4);
 /// With fewer round trips the distance is unknown. The first ones are often slow, because both nodes have just started.
 const SAMPLES_MIN: u32 = 3;
 /// The latest one to two windows of this many round trips count. A link in use measures about one a second.
@@ -46,8 +46,9 @@ impl RoundTrips {
 pub struct Distances(BTreeMap<NodeId, Duration>);
 
 impl Distances {
-    pub fn set(&mut self, node: NodeId, distance: Duration) {
-        if distance < NEAR {
+    /// `near` is [`NEAR`], except in a simulation, whose ticks add to each round trip.
+    pub fn set(&mut self, node: NodeId, distance: Duration, near: Duration) {
+        if distance < near {
             self.0.remove(&node);
         } else {
             self.0.insert(node, distance);
@@ -85,10 +86,10 @@ mod tests {
     fn a_near_node_has_no_distance() {
         let mut distances = Distances::default();
         let nodes = [1, 2, 3].map(NodeId);
-        distances.set(nodes[0], NEAR);
-        distances.set(nodes[1], NEAR / 2);
+        distances.set(nodes[0], NEAR, NEAR);
+        distances.set(nodes[1], NEAR / 2, NEAR);
         assert_eq!(nodes.map(|node| distances.of(node)), [NEAR, Duration::ZERO, Duration::ZERO]);
-        distances.set(nodes[0], NEAR / 2);
+        distances.set(nodes[0], NEAR / 2, NEAR);
         assert_eq!(distances.farthest(&nodes), Duration::ZERO);
     }
 }

@@ -137,6 +137,18 @@ mod tests {
     }
 
     #[test]
+    fn a_tree_that_is_not_small_sends_no_record() {
+        let found = |sizes: &[usize]| {
+            let storage = MemoryStorage::default();
+            stored(&storage, sizes);
+            let (page, _) = small_tree(&storage, TREE, 1_000).expect("readable");
+            (page.entries.len(), page.more)
+        };
+        assert_eq!([found(&[]), found(&[10, 10])], [(0, false), (2, false)]);
+        assert_eq!([found(&[5_000]), found(&[600, 600])], [(0, true), (0, true)]);
+    }
+
+    #[test]
     fn pages_have_each_record_of_the_tree_once_and_no_other() {
         let storage = MemoryStorage::default();
         assert_eq!(pages(&storage, 10, 10_000), (vec![0], vec![]));

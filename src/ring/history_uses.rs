@@ -11,9 +11,10 @@ use super::histories::{Histories, HistoryUpdate, Log, LogState, Stream, StreamEn
 use super::layout::{ClusterMap, KeyspaceError};
 use super::release::Feature;
 use crate::types::error::Invalid;
-use crate::types::ids::{KeyspaceId, LogId};
-use crate::types::limits::{HISTORY_SHARDS, HISTORY_WINDOW};
-use crate::types::log_position::{LogPosition, VolumeNumber};
+use crate::types::hash;
+use crate::types::ids::{KeyspaceId, LogId, PartitionId};
+use crate::types::limits::{HISTORY_SHARDS, HISTORY_SHARDS_MAX, HISTORY_WINDOW, NODES_PER_SHARD};
+use crate::types::log_position::{LogPosition, Shard, VolumeNumber};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::{WallMs, millis};
 use crate::version::hlc::Stamp;
@@ -69,6 +70,26 @@ impl Histories {
 }
 
 impl ClusterMap {
+    /// One node files each shard, so a larger cluster gets more of them.
+    fn usual_shards(&self) -> u16 {
+        let wanted = (self.layout.members.len() / NODES_PER_SHARD).max(HISTORY_SHARDS.into());
+        let most = self.partitions.count().min(HISTORY_SHARDS_MAX.into());
+        1 << wanted.ilog2().min(most.ilog2())
+    }
+
+    /// The partition whose owners file a shard. A hash picks it, so that the histories of many keyspaces use all nodes.
+    pub fn filing_partition(&self, log: &Log, shard: Shard) -> PartitionId {
+        let own = log.partitions_of(self.partitions, shard);
+        if !self.level.brings().spread_filers {
+            return *own.start();
+        }
+        let mut hasher = hash::Hasher::new();
+        hasher.update(&log.keyspace.0.to_be_bytes()).update(&shard.0.to_be_bytes());
+        let offset =
+            usize::from(u16::from_be_bytes(hasher.finish())) % (usize::from(own.end().0 - own.start().0) + 1);
+        PartitionId(own.start().0 + offset as u16)
+    }
+
     /// The next map, in which all histories keep their changes for `window`. `None` if they do so already.
     pub fn with_history_window(&self, window: Duration) -> Result<Option<ClusterMap>, Invalid> {
         self.level.require(Feature::History)?;
@@ -191,7 +212,7 @@ impl ClusterMap {
         // At Amazon the stream of a small table has one shard, and some consumers read no other.
         let is_small =
             self.modes.tables.get(&keyspace.id).is_some_and(|table| table.capacity.fits_one_partition());
-        let usual_shards = if is_small && update.stream.is_some() { 1 } else { HISTORY_SHARDS };
+        let usual_shards = if is_small && update.stream.is_some() { 1 } else { self.usual_shards() };
         let log = Log {
             keyspace: keyspace.id,
             name: name.clone(),

@@ -15,6 +15,7 @@
 //! 2. At most `LINK_OPS` requests with about `LINK_BYTES` bytes are open.
 
 mod outbox;
+mod vigil;
 mod waiter;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::util::MapRequest;
 
 use self::outbox::{Envelope, OperationStream, Outbox};
+pub use self::vigil::Vigil;
 use self::waiter::{End, Waiter};
 pub use self::waiter::{Heard, NoAnswer};
 use super::messages::PeerRequest;
@@ -46,7 +48,7 @@ use super::{buffers, checksum};
 use crate::canary::{self, Canary};
 use crate::mailbox::Mailbox;
 use crate::net::transport::{Connection, Network};
-use crate::proto::liveness::{LiveSocket, PING_TIMEOUT, Patience};
+use crate::proto::liveness::{LiveSocket, Patience};
 use crate::proto::{self, operation, peer_client::PeerClient};
 use crate::quorum::consent;
 use crate::quorum::distance::RoundTrips;
@@ -61,7 +63,7 @@ use crate::version::hlc::Stamp;
 
 /// No request in a frame has more bytes than this besides its key and its value.
 const ENTRY_BYTES: usize = 192;
-/// How long the other end of a connection between nodes may be silent.
+/// How long the other end of a connection between nodes may be silent, while somebody waits for it (`link/vigil.rs`).
 pub(super) const PATIENCE: Patience =
     Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
 
@@ -95,6 +97,9 @@ struct Shared {
     up: AtomicBool,
     /// Whether new requests are refused although there is a connection.
     is_paused: AtomicBool,
+    /// Whether gossip suspects the other node, or calls it dead.
+    is_suspected: AtomicBool,
+    vigil: Arc<Vigil>,
     /// The number of the connection, which grows each time. A request that was queued for an earlier
     /// connection is not sent on a later one.
     epoch: AtomicU64,
@@ -149,11 +154,13 @@ impl LinkError {
 }
 
 /// Makes a link without a connection.
-pub fn new_link() -> PeerLink {
+pub fn new_link(vigil: Arc<Vigil>) -> PeerLink {
     let shared = Shared {
         made: Instant::now(),
         up: AtomicBool::new(false),
         is_paused: AtomicBool::new(false),
+        is_suspected: AtomicBool::new(false),
+        vigil,
         epoch: AtomicU64::new(0),
         next_id: AtomicU64::new(1),
         bytes: AtomicUsize::new(0),
@@ -200,6 +207,23 @@ impl PeerLink {
     /// A paused link counts as down, but its open requests are still answered. So its connection can end without a loss.
     pub fn set_paused(&self, is_paused: bool) {
         self.shared.is_paused.store(is_paused, Ordering::Release);
+    }
+
+    pub fn set_suspected(&self, is_suspected: bool) {
+        self.shared.is_suspected.store(is_suspected, Ordering::Relaxed);
+    }
+
+    pub fn is_suspected(&self) -> bool {
+        self.shared.is_suspected.load(Ordering::Relaxed)
+    }
+
+    /// Makes a [`channel`] for this link, whose pings slow down while the link is idle.
+    pub fn channel(&self, network: Arc<dyn Network>, address: &str) -> Result<Channel, LinkError> {
+        let link = self.clone();
+        channel_pinging(network, address, move || {
+            let is_awaited = !link.is_up() || link.is_suspected() || link.in_flight() > 0;
+            if is_awaited { PATIENCE.ping_after } else { link.shared.vigil.ping_after() }
+        })
     }
 
     /// Sends a request to the other node. `heard` is called with the answer, or with the reason why there is
@@ -438,7 +462,13 @@ impl PeerLink {
         let epoch = self.shared.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         let sender = introduction.clone();
         let preamble = Box::new(move || sender.preamble());
-        let (stream, _guard) = OperationStream::open(&self.shared.outbox, preamble, epoch, has_checksums);
+        let (stream, _guard) = OperationStream::open(
+            &self.shared.outbox,
+            preamble,
+            self.shared.vigil.clone(),
+            epoch,
+            has_checksums,
+        );
         let mut answers = client.exchange(stream).await.map_err(|s| LinkError::broken(&s))?.into_inner();
         introduction.welcomed(peer, &welcome);
         self.set_up();
@@ -479,21 +509,30 @@ pub async fn greet(channel: Channel, hello: Hello) -> Result<Welcome, LinkError>
     Welcome::read(answer).ok_or_else(|| LinkError::Broken("the answer to the greeting makes no sense".into()))
 }
 
-/// Makes a connection between nodes fail when it is dead, and not when it is only slow. Both ends need this.
-pub fn watched(connection: Connection) -> Connection {
-    Connection { stream: Box::new(LiveSocket::new(connection.stream, Some(PATIENCE))), ..connection }
+/// Makes a connection to the port for nodes fail when it is dead, and not when it is only slow.
+pub fn watched(connection: Connection, vigil: Arc<Vigil>) -> Connection {
+    pinging(connection, move || vigil.ping_after())
+}
+
+fn pinging(connection: Connection, after: impl Fn() -> Duration + Send + Sync + 'static) -> Connection {
+    Connection { stream: Box::new(LiveSocket::pinging(connection.stream, PATIENCE, after)), ..connection }
 }
 
 /// Makes a gRPC channel to `address` over `network`. It sends keep-alive messages several times a second,
 /// even while it is idle, so that a dead connection is noticed soon. Its flow-control windows are large, so
 /// that one slow operation does not stop the others.
 pub fn channel(network: Arc<dyn Network>, address: &str) -> Result<Channel, LinkError> {
+    channel_pinging(network, address, || PATIENCE.ping_after)
+}
+
+fn channel_pinging(
+    network: Arc<dyn Network>,
+    address: &str,
+    ping_after: impl Fn() -> Duration + Clone + Send + Sync + 'static,
+) -> Result<Channel, LinkError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| LinkError::broken(&e))?;
     let endpoint = endpoint
         .connect_timeout(Duration::from_secs(1))
-        .http2_keep_alive_interval(PATIENCE.ping_after)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true)
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(16 << 20)
         .tcp_nodelay(true);
@@ -501,7 +540,11 @@ pub fn channel(network: Arc<dyn Network>, address: &str) -> Result<Channel, Link
     let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let network = network.clone();
         let address = address.clone();
-        async move { network.connect(&address).await.map(watched).map(hyper_util::rt::TokioIo::new) }
+        let ping_after = ping_after.clone();
+        async move {
+            let connection = network.connect(&address).await?;
+            std::io::Result::Ok(hyper_util::rt::TokioIo::new(pinging(connection, ping_after)))
+        }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }

@@ -5,7 +5,7 @@ use crate::rpc::messages::status::Ping;
 
 /// A link that is up and has as many open requests as it may have.
 pub fn full_link() -> PeerLink {
-    let link = new_link();
+    let link = new_link(Default::default());
     link.set_up();
     while link.ask(Ping, None, |_| {}).is_ok() {}
     assert_eq!(link.in_flight(), LINK_OPS);

@@ -24,7 +24,7 @@ use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, founding_
 use super::messages::maps::{Decree, Newcomer, newcomer_of, reply_to_wire};
 use super::messages::owners::owners_of;
 use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason, Sent};
-use super::{buffers, checksum, link};
+use super::{buffers, checksum};
 use crate::net::gathering::Gathering;
 use crate::net::transport::{BoxFuture, ConnectInfo};
 use crate::proto::{self, answer, operation, peer_codec, peer_server::Peer, peer_server::PeerServer};
@@ -120,12 +120,10 @@ pub struct PeerService<H> {
 
 type Shrink = fn(http::Response<Body>) -> http::Response<Body>;
 
-/// The settings of HTTP/2 on the port for nodes. Its connections must be [`link::watched`].
+/// The settings of HTTP/2 on the port for nodes. Its connections must be [`super::link::watched`].
 pub fn builder() -> Server<Stack<MapResponseLayer<Shrink>, Identity>> {
     let shrink: Shrink = |response| response.map(buffers::shrinking);
     Server::builder()
-        .http2_keepalive_interval(Some(link::PATIENCE.ping_after))
-        .http2_keepalive_timeout(Some(proto::liveness::PING_TIMEOUT))
         .initial_stream_window_size(8 << 20)
         .initial_connection_window_size(16 << 20)
         .max_concurrent_streams(4_096)

@@ -80,7 +80,8 @@ async fn send(
 ) -> (Status, Duration) {
     let began = Instant::now();
     let (server, connections) = mpsc::unbounded_channel();
-    let connections = UnboundedReceiverStream::new(connections).map(link::watched).map(Ok::<_, io::Error>);
+    let connections = UnboundedReceiverStream::new(connections)
+        .map(|connection| io::Result::Ok(link::watched(connection, Arc::default())));
     let (_, health) = tonic_health::server::health_reporter();
     tokio::spawn(service::builder().add_service(health).serve_with_incoming(connections));
     let network = Arc::new(SlowNetwork { buffer, is_like_tls, stops_at: began + stops_after, server });

@@ -395,6 +395,8 @@ pub const HISTORY_WINDOW_MIN: Duration = Duration::from_secs(3_600);
 pub const HISTORY_WINDOW_MAX: Duration = Duration::from_secs(35 * 24 * 3_600);
 /// The usual number of shards of a history.
 pub const HISTORY_SHARDS: u16 = 4;
+/// A larger cluster gives a new history one shard for this many nodes, rounded down to a power of two.
+pub const NODES_PER_SHARD: usize = 3;
 /// The most shards of a history. A sequence number has three digits for the shard.
 pub const HISTORY_SHARDS_MAX: u16 = 256;
 /// The most shards for which the cluster map says where their dropped changes end. Each takes about 8 bytes, and at most 30.

@@ -37,6 +37,9 @@
 //!    [`Median::renew`]. Then the next message replaces what was known. The answer to this node's own greeting may come before
 //!    that connection, so it must be announced by [`Median::meet`].
 //!
+//! The median of many clocks takes long, and each request reads the time. So it is kept for [`MEDIAN_LASTS_MS`], unless a clock jumps or
+//! a peer comes or goes.
+//!
 //! Caveat: monotonic clocks are trusted, but they stand still while a machine is suspended. If its wall clock stands still too,
 //! the node knows a time that is behind, until it hears two other clocks.
 //!
@@ -56,6 +59,9 @@ use crate::types::time::{Mono, WallMs, WallRange};
 const WINDOW_US: u64 = 5_000_000;
 /// How much two monotonic clocks may drift apart during one window, in milliseconds: 600 parts in a million.
 const DRIFT_MS: u64 = 3;
+pub const MEDIAN_LASTS_MS: i64 = 100;
+/// A wall clock has jumped if it has moved this far against its monotonic clock. Both are rounded to milliseconds.
+const JUMP_MS: u64 = 3;
 
 /// What a node reports about its clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +113,13 @@ impl Heard {
     }
 }
 
+/// When `agreed_offset` was last computed as a median, by this node's monotonic clock, and its wall clock minus that.
+#[derive(Debug, Clone, Copy)]
+struct LastMedian {
+    up: i64,
+    own_offset: i64,
+}
+
 /// What this node knows about the clocks of the other nodes.
 #[derive(Debug, Clone)]
 pub struct Median {
@@ -115,6 +128,8 @@ pub struct Median {
     processes: BTreeMap<NodeId, Nonce>,
     /// The last agreed time minus this node's monotonic clock at that moment, in milliseconds.
     agreed_offset: Option<i64>,
+    /// `None` if the clocks have changed since.
+    last_median: Option<LastMedian>,
     /// The allowed difference between two right clocks, in milliseconds.
     skew: i64,
     /// The last time that this node stored before its start (rule 5).
@@ -137,6 +152,7 @@ impl Median {
             heard: BTreeMap::new(),
             processes: BTreeMap::new(),
             agreed_offset: None,
+            last_median: None,
             skew: ms(max_skew_ms),
             stored,
             is_only_node: false,
@@ -172,6 +188,12 @@ impl Median {
             may_be_replaced: false,
             is_lost: false,
         };
+        let is_as_before = old.is_some_and(|old| {
+            !old.is_lost && old.window + 1 >= window && old.wall(0).abs_diff(heard.wall(0)) < JUMP_MS
+        });
+        if !is_as_before {
+            self.last_median = None;
+        }
         self.heard.insert(from, heard);
     }
 
@@ -207,6 +229,7 @@ impl Median {
     pub fn lose(&mut self, from: NodeId) {
         if let Some(heard) = self.heard.get_mut(&from) {
             heard.is_lost = true;
+            self.last_median = None;
         }
     }
 
@@ -238,12 +261,22 @@ impl Median {
     pub fn read(&mut self, own: WallMs, at: Mono) -> WallRange {
         let up = ms(at.0 / 1_000);
         let own = ms(own.0);
-        let window = at.0 / WINDOW_US;
-        // Each request reads the clock several times. In a small cluster this list needs no allocation.
-        let peers: SmallVec<[&Heard; 8]> =
-            self.heard.values().filter(|heard| !heard.is_lost && heard.window + 1 >= window).collect();
         let limit = self.skew / 2;
         let own_near = |time: i64| own.clamp(time.saturating_sub(limit), time.saturating_add(limit));
+        let own_offset = own.saturating_sub(up);
+        let is_fresh = |last: LastMedian| {
+            up - last.up < MEDIAN_LASTS_MS && last.own_offset.abs_diff(own_offset) < JUMP_MS
+        };
+        if let Some(offset) = self.agreed_offset
+            && self.last_median.is_some_and(is_fresh)
+        {
+            return WallRange::exact(wall_ms(own_near(up.saturating_add(offset))));
+        }
+        let window = at.0 / WINDOW_US;
+        // In a small cluster this list needs no allocation.
+        let peers: SmallVec<[&Heard; 8]> =
+            self.heard.values().filter(|heard| !heard.is_lost && heard.window + 1 >= window).collect();
+        self.last_median = (peers.len() >= 2).then_some(LastMedian { up, own_offset });
         if let Some(agreed) = self.agreed(&peers, own, up) {
             self.agreed_offset = Some(agreed.saturating_sub(up));
             return WallRange::exact(wall_ms(own_near(agreed)));

@@ -283,3 +283,20 @@ proptest! {
         prop_assert!(believed + LIMIT >= true_now && believed <= true_now + 200 + LIMIT, "{}", believed);
     }
 }
+
+#[test]
+fn a_median_is_kept_only_while_no_clock_jumps_and_no_peer_goes() {
+    let mut median = heard(&[(2, wall(100)), (3, wall(100))], at(7));
+    assert_eq!(median.read(wall(100), at(7)), WallRange::exact(wall(100)));
+    assert!(median.last_median.is_some());
+    median.heard(NodeId(2), clocks(wall(100), at(7)), at(7));
+    assert!(median.last_median.is_some(), "a message without news costs a new median");
+
+    median.heard(NodeId(2), clocks(wall(900), at(7)), at(7));
+    assert_eq!(median.read(wall(100), at(7)).believed, wall(100));
+    assert_eq!(median.read(wall(900), at(7)).believed, wall(900), "the own clock makes a majority");
+    median.heard(NodeId(2), clocks(wall(100), at(7)), at(7));
+    assert_eq!(median.read(wall(900), at(7)).believed, WallMs(wall(100).0 + LIMIT));
+    median.lose(NodeId(3));
+    assert!(median.last_median.is_none());
+}

@@ -6,6 +6,7 @@
 
 mod disks;
 mod hosts;
+pub mod regions;
 mod setup;
 
 use std::collections::BTreeMap;
@@ -156,7 +157,7 @@ impl Cluster {
         let up = vec![true; hosts.len()];
         let recorder = Recorder::default();
         let gauges = BTreeMap::new();
-        Cluster {
+        let cluster = Cluster {
             sim,
             hosts,
             recorder,
@@ -173,7 +174,15 @@ impl Cluster {
             newest_map: None,
             seen_wrong: Vec::new(),
             is_watched: true,
+        };
+        if cluster.setup.regions.is_some() {
+            for (index, host) in cluster.hosts.iter().enumerate() {
+                cluster.hosts[..index]
+                    .iter()
+                    .for_each(|other| cluster.usual_latency(&host.name, &other.name));
+            }
         }
+        cluster
     }
 
     /// Starts one more node, which begins with this cluster map. Returns its index.
@@ -306,10 +315,13 @@ impl Cluster {
         }
     }
 
-    /// Gives a link the latency that all links have at the start.
+    /// Gives a link the latency that it has at the start.
     pub fn usual_latency(&self, a: &str, b: &str) {
-        self.sim.set_link_latency(a, b, Duration::from_millis(self.setup.weather.latency_min));
-        self.sim.set_link_max_message_latency(a, b, Duration::from_millis(self.setup.weather.latency_max));
+        let index = |name: &str| self.hosts.iter().position(|host| host.name == name);
+        let one_way_ms = index(a).zip(index(b)).map_or(0, |(a, b)| self.setup.round_trip_ms(a, b) / 2);
+        let Weather { latency_min, latency_max, .. } = self.setup.weather;
+        self.sim.set_link_latency(a, b, Duration::from_millis(one_way_ms + latency_min));
+        self.sim.set_link_max_message_latency(a, b, Duration::from_millis(one_way_ms + latency_max));
     }
 
     /// Repairs everything and starts every host.

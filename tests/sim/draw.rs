@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::check::lives;
+use crate::cluster::regions::{NEIGHBOURS, US};
 use crate::cluster::{Setup, Weather, mix};
 use crate::history::Space;
 use crate::upkeep::{BRIEF, Upkeep};
@@ -186,6 +187,8 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
     let mut rng = StdRng::seed_from_u64(mix(seed, 1, 0));
     let rng = &mut rng;
     let nodes = one_of(rng, [3, 3, 3, 3, 3, 4, 5, 5, 6, 7, 8, 9]);
+    // A large cluster takes minutes, so the seeds of `cargo test` and of CI have none.
+    let nodes = if seed % 200 == 197 { one_of(rng, [12, 24]) } else { nodes };
     let zones = one_of(rng, [1, 2, 3, nodes, nodes]);
     let latency_min = rng.random_range(0..=3);
     let weather = Weather {
@@ -214,6 +217,8 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         seed,
         offsets,
         zones: (0..nodes).map(|node| format!("z{}", node % zones)).collect(),
+        regions: None,
+        has_distant_peers: false,
         spaces: spaces.into_iter().map(Arc::new).collect(),
         weather,
         sync_ms: one_of(rng, [0, 2, 10, 50]),
@@ -232,7 +237,8 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         has_shards: true,
         serves_dynamodb: false,
         serves_redis: false,
-    };
+    }
+    .with_drawn_regions([NEIGHBOURS, US]);
     let more = More::draw(seed);
     if more.streams {
         // The streams of a client may use a quarter of this limit. Above that, the node reads no more from
@@ -334,7 +340,7 @@ mod tests {
             spaces.extend(draw.setup.spaces.iter().map(|s| (s.conflicts, s.n, s.r + s.w > s.n)));
             deeds.extend(Plan::draw(seed, draw.mix, nodes, draw.clients, 0, draw.chaos_ms).kinds());
         }
-        assert_eq!(sizes, (3..=9).collect());
+        assert_eq!(sizes, (3..=9).chain([12, 24]).collect());
         assert_eq!(rare.len(), 4, "{rare:?}");
         assert_eq!(more.len(), 8, "{more:?}");
         assert_eq!(upkeeps.len(), 7, "{upkeeps:?}");

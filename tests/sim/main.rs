@@ -47,6 +47,7 @@ mod operator;
 mod owners;
 mod paces;
 mod procedures;
+mod regions;
 mod regressions;
 mod repairs;
 mod repeats;

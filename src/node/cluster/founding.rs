@@ -16,6 +16,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
 use crate::ring::upgrade::founding_level;
 use crate::rpc::messages::maps::Decree;
+use crate::types::limits::VOTERS_MAX;
 
 /// How often a cluster of an older release tries to get its id.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
@@ -23,6 +24,11 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 impl Maps {
     /// Proposes the second map of a new cluster, with the level at which it begins.
     pub async fn found(self: &Arc<Maps>, links: &Arc<Links>, first: &ClusterMap) {
+        // Hundreds of proposers would outbid each other for ever. The other founders only vote.
+        let earlier = first.voters().take_while(|node| *node != self.me);
+        if earlier.filter(|node| links.up(*node).is_some()).count() >= VOTERS_MAX {
+            return;
+        }
         // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
         let level = match self.refill.is_filling() {
             true => first.level,

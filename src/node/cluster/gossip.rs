@@ -14,7 +14,7 @@
 //!
 //! When the last [`GossipHandle`] is dropped, the task ends without telling the other nodes, as in a crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -136,6 +136,11 @@ impl GossipHandle {
         let _ = self.commands.send(Command::LookAt(addresses)).await;
     }
 
+    /// Sets the nodes to which this one has a link.
+    pub async fn note_linked(&self, nodes: BTreeSet<NodeId>) {
+        let _ = self.commands.send(Command::Linked(nodes)).await;
+    }
+
     /// Tells the other nodes that this one leaves. Returns when that is sent, or when the task has ended.
     pub async fn leave(&self) {
         let (done, wait) = oneshot::channel();
@@ -241,6 +246,7 @@ impl Driver {
                 biased;
                 order = orders.recv() => match order {
                     Some(Command::Forget(node)) => self.step(Event::Forget(node)).await,
+                    Some(Command::Linked(nodes)) => self.step(Event::Linked(nodes)).await,
                     Some(Command::LookAt(names)) => {
                         self.lookup = None;
                         self.seeds = names.into_iter().map(|name| (name, Vec::new())).collect();

@@ -33,6 +33,7 @@ use crate::rpc::messages::maps::pull_map;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{MapVersion, NodeId};
+use crate::types::limits::VOTERS_MAX;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 const PULL_PAUSE: Duration = Duration::from_millis(200);
@@ -211,13 +212,12 @@ impl Maps {
         }
     }
 
-    /// The newest map that a member has which answers within [`NEWEST_WITHIN`]. Operators mean the newest map, and this
-    /// node may have missed it.
+    /// The newest map that a voter has which answers within [`NEWEST_WITHIN`]. Operators mean the newest map, and this
+    /// node may have missed it. In a first map all founders vote, so only some are asked.
     pub async fn newest(self: &Arc<Maps>, links: &Arc<Links>) -> Arc<ClusterMap> {
         let mut pulls = JoinSet::new();
-        let members = self.current();
-        let others = members.layout.members.iter().map(|member| member.id).filter(|id| *id != self.me);
-        for from in others.filter(|node| links.up(*node).is_some()) {
+        let known = self.current();
+        for from in known.voters().filter(|node| links.up(*node).is_some()).take(VOTERS_MAX) {
             let maps = self.clone();
             let links = links.clone();
             pulls.spawn(async move { maps.pull(&links, from).await });
@@ -290,8 +290,8 @@ impl Maps {
                 biased;
                 changed = members.changed() => if changed.is_err() { return },
                 () = self.stale.notified() => {
-                    let peers: Vec<NodeId> = self.current().layout.members.iter().map(|m| m.id).collect();
-                    for from in peers.into_iter().filter(|id| *id != self.me) {
+                    let voters: Vec<NodeId> = self.current().voters().collect();
+                    for from in voters.into_iter().filter(|id| *id != self.me) {
                         let _ = self.pull(&links, from).await;
                     }
                 }

@@ -1,6 +1,7 @@
 //! Finds out the identity under which this node gossips. The identity includes the node's own address. When
 //! the node starts, the name of that address may not be known in the network yet.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub enum Command {
     Forget(NodeId),
     /// Look for the other nodes at these addresses, given as `host:port`.
     LookAt(Vec<String>),
+    /// This node has links to these nodes.
+    Linked(BTreeSet<NodeId>),
     /// Tell the other nodes that this one leaves, then answer.
     Leave(oneshot::Sender<()>),
 }
@@ -100,7 +103,7 @@ impl Speaker {
             }
             tokio::select! {
                 order = orders.recv() => match order {
-                    Some(Command::Forget(_) | Command::LookAt(_)) => {}
+                    Some(Command::Forget(_) | Command::LookAt(_) | Command::Linked(_)) => {}
                     Some(Command::Leave(done)) => {
                         // No other node knows this one yet, so there is no message to send.
                         let _ = done.send(());

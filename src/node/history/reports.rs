@@ -64,11 +64,12 @@ impl History {
         timeout(self.time_left(deadline), filed).await == Ok(Some(true))
     }
 
-    /// The nodes that are asked to file a shard, in their order: the reachable owners of its first partition, or else this one.
+    /// The nodes that are asked to file a shard, in their order: the reachable owners of one partition, or else this one.
     /// A node that is only silent keeps its place, because a busy one often seems so, and two filers are slower than one.
     pub(super) fn filers_of(&self, map: &ClusterMap, log: &Log, shard: Shard) -> Nodes {
-        let first = *log.partitions_of(map.partitions, shard).start();
-        let replicas = map.keyspace_by_id(log.keyspace).and_then(|keyspace| map.replicas(keyspace, first));
+        let partition = map.filing_partition(log, shard);
+        let replicas =
+            map.keyspace_by_id(log.keyspace).and_then(|keyspace| map.replicas(keyspace, partition));
         let mut nodes = replicas.map(|replicas| replicas.nodes()).unwrap_or_default();
         nodes.retain(|node| self.consensus.is_reachable(*node));
         nodes.push(self.coordinator.me);

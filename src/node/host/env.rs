@@ -9,6 +9,7 @@
 use std::any::Any;
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -23,6 +24,7 @@ pub use crate::clock::{Clock, SystemClock};
 use crate::net::tls::Tls;
 use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
+use crate::quorum::distance;
 use crate::ring::release::ReleaseLevel;
 use crate::telemetry::audit::Audit;
 use crate::types::ids::{NodeId, Nonce};
@@ -166,6 +168,8 @@ pub struct Env {
     pub commit: CommitMode,
     /// How many files the process may have open.
     pub files: u64,
+    /// A node with a shorter round trip has no distance (`src/quorum/distance.rs`).
+    pub near: Duration,
     /// The keys and certificates of the node, if it has a cluster key. `network` uses them too.
     pub tls: Option<Arc<Tls>>,
     /// The audit log. That of a simulated node writes nothing.
@@ -186,6 +190,7 @@ impl Env {
             network,
             commit,
             files: u64::MAX,
+            near: distance::NEAR,
             tls: None,
             audit: Arc::default(),
             progress: watch::Sender::default(),

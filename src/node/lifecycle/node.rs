@@ -20,7 +20,7 @@ use super::error::StartError;
 use super::evidence;
 use super::founding;
 use super::joining::{self, Joining};
-use super::members::Members;
+use super::members::{Members, share_suspicions};
 use super::parts::{own_place, start_committer, start_gossip};
 use super::readiness::Ready;
 use super::report;
@@ -329,6 +329,7 @@ impl Node {
             probes: ready.clone(),
             call_admission: node.call_admission(),
             go_away: node.go_away.clone(),
+            vigil: core.links.vigil.clone(),
         };
         servers::serve(ports, handlers, &node.health, &node.tasks).await;
         node.tasks.spawn("readiness", ready.publish(node.health[0].clone(), core.env.clone()));
@@ -343,6 +344,7 @@ impl Node {
         };
         members.start_new();
         node.tasks.spawn("members", members.follow());
+        node.tasks.spawn("suspects", share_suspicions(core.links.clone(), gossip.clone()));
         let contacts = config.bootstrap.join.clone();
         node.tasks.spawn("contacts", look_for_others(core.links.clone(), contacts));
         let place = Arc::new(own_place(&core, config));

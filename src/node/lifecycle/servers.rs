@@ -155,6 +155,8 @@ pub struct Handlers {
     pub call_admission: Arc<CallAdmission>,
     /// Ends the connections of clients.
     pub go_away: GoAway,
+    /// How often the connections of other nodes are checked.
+    pub vigil: Arc<link::Vigil>,
 }
 
 /// Starts the servers. Health checks say that the node does not serve clients yet.
@@ -229,8 +231,8 @@ pub async fn serve(
     let (connections, accept) = ports.peer.into_channel(ports.tls.clone());
     tasks.spawn("peer connections", accept);
     tasks.spawn("peer server", async move {
-        let connections =
-            ReceiverStream::new(connections).map(|accepted| std::io::Result::Ok(link::watched(accepted)));
+        let connections = ReceiverStream::new(connections)
+            .map(|accepted| std::io::Result::Ok(link::watched(accepted, handlers.vigil.clone())));
         if let Err(error) = peers.serve_with_incoming(connections).await {
             tracing::error!(%error, "the server for peers failed");
         }

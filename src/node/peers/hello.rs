@@ -337,6 +337,7 @@ impl Handshakes {
     fn judge_process(&self, node: NodeId, nonce: Nonce) -> Result<(), HelloRefusal> {
         match self.accepted.lock().get(&node) {
             Some(other) if other.nonce != nonce && other.streams > 0 => {
+                self.links.vigil.hurry();
                 Err(HelloRefusal::for_now(format!("another process with node id {node} is alive")))
             }
             _ => Ok(()),

@@ -3,7 +3,7 @@
 //! There is one task for each other node. It connects, greets the other node, and serves the link until it
 //! breaks. Then it tries again after a short delay. The delay doubles with each failure, up to half a second,
 //! and is short again after the link was up. If the other node connects to this one in the meantime, the task
-//! tries at once. If the other node may be found at two addresses (`addresses.rs`), they are tried in turn.
+//! tries at once. In a large cluster it tries less often while gossip calls the node dead. If the other node may be found at two addresses (`addresses.rs`), they are tried in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::replica::refill::Refill;
 use crate::ring::founding::Founder;
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
-use crate::rpc::link::{self, Introduction, LinkError, PeerLink};
+use crate::rpc::link::{self, Introduction, LinkError, PeerLink, Vigil};
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Preamble, Release, Welcome};
 use crate::telemetry::metrics::Metrics;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId, Nonce};
@@ -153,6 +153,7 @@ pub struct Links {
     /// The Redis address that each other node sent in its last handshake.
     redis_addresses: Mutex<BTreeMap<NodeId, String>>,
     distances: Mutex<Distances>,
+    pub vigil: Arc<Vigil>,
     /// The nodes that have a link to this one.
     callers: watch::Sender<BTreeSet<NodeId>>,
     refill: Arc<Refill>,
@@ -222,6 +223,7 @@ impl Links {
             processes: Mutex::default(),
             redis_addresses: Mutex::default(),
             distances: Mutex::default(),
+            vigil: Arc::default(),
             callers: watch::Sender::default(),
             refill,
             refill_due: watch::Sender::default(),
@@ -232,9 +234,10 @@ impl Links {
     pub fn connect_new(self: &Arc<Links>, tasks: &Tasks) {
         let map = self.map.borrow().clone();
         self.clock.set_only_node(map.layout.members.iter().all(|member| member.id == self.me.node));
+        self.vigil.set_peers(map.layout.members.len() - 1);
         for member in map.layout.members.iter().filter(|m| m.id != self.me.node) {
-            let Some((channel, address)) = self.channel_at(&map, member.id, 0) else { continue };
-            let link = link::new_link();
+            let link = link::new_link(self.vigil.clone());
+            let Some((channel, address)) = self.channel_at(&map, member.id, &link, 0) else { continue };
             let mut peers = self.peers.lock();
             if peers.contains_key(&member.id) {
                 continue;
@@ -252,13 +255,19 @@ impl Links {
 
     /// A channel to one of the addresses of a member, and this address. `turn` counts the attempts, so that all
     /// addresses are tried. Returns `None` if the node is no member.
-    fn channel_at(&self, map: &ClusterMap, node: NodeId, turn: usize) -> Option<(Channel, String)> {
+    fn channel_at(
+        &self,
+        map: &ClusterMap,
+        node: NodeId,
+        link: &PeerLink,
+        turn: usize,
+    ) -> Option<(Channel, String)> {
         let addresses = self.listed.of(map, node);
         let address = addresses.get(turn.checked_rem(addresses.len())?)?;
         let known = self.peers.lock();
         // The channel connects again by itself, so it can be used for as long as the address is the same.
         let known = known.get(&node).filter(|peer| peer.address == *address).map(|peer| peer.channel.clone());
-        let made = known.map_or_else(|| link::channel(self.env.network.clone(), address), Ok);
+        let made = known.map_or_else(|| link.channel(self.env.network.clone(), address), Ok);
         let made =
             made.inspect_err(|error| tracing::error!(peer = %node, %address, %error, "bad peer address"));
         Some((made.ok()?, address.to_owned()))
@@ -352,7 +361,7 @@ impl Links {
         let links = Vec::from_iter(self.peers.lock().iter().map(|(node, peer)| (*node, peer.link.clone())));
         for (node, link) in links.into_iter().filter(|(_, link)| link.is_up()) {
             if let Some(distance) = link.distance() {
-                self.distances().set(node, distance);
+                self.distances().set(node, distance, self.env.near);
             }
         }
     }
@@ -466,7 +475,7 @@ impl Links {
         let mut maps = self.map.clone();
         loop {
             let map = maps.borrow_and_update().clone();
-            let Some((channel, address)) = self.channel_at(&map, peer, turn) else {
+            let Some((channel, address)) = self.channel_at(&map, peer, link, turn) else {
                 // The node is no member any more.
                 if maps.changed().await.is_err() {
                     return std::future::pending().await;
@@ -509,8 +518,27 @@ impl Links {
             let jitter = Duration::from_micros(self.env.random() % 10_000);
             // If the other node has just connected to this one, it can probably be reached, so there is no
             // reason to wait.
-            let _ = tokio::time::timeout(delay + jitter, self.calls_anew(peer)).await;
+            tokio::select! {
+                biased;
+                () = self.calls_anew(peer) => {}
+                () = self.pause(link, delay + jitter) => {}
+            }
             delay = (delay * 2).min(RETRY_MAX);
+        }
+    }
+
+    async fn pause(&self, link: &PeerLink, usual: Duration) {
+        let mut waited = Duration::ZERO;
+        while waited.is_zero() || (link.is_suspected() && waited < self.vigil.stretch(usual)) {
+            tokio::time::sleep(usual).await;
+            waited += usual;
+        }
+    }
+
+    /// Notes which nodes gossip suspects, or calls dead.
+    pub fn note_suspects(&self, is_suspected: impl Fn(NodeId) -> bool) {
+        for (node, peer) in self.peers.lock().iter() {
+            peer.link.set_suspected(is_suspected(*node));
         }
     }
 

@@ -288,7 +288,7 @@ impl Coordinator {
         // Behind many expired values the listing ends early, so that the query makes progress with each request.
         let clock = self.clock.clone();
         let send_at = clock.mono() + QUERY_CHECKING.min(within / 4);
-        let read = self.committer.read_disk(within, move |committer, storage| {
+        let read = self.committer.read(within, move |committer, storage| {
             let mut incomplete = BTreeSet::new();
             let mut look = || {
                 let map = committer.with_copies(|copies| {

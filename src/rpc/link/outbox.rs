@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::Vigil;
 use crate::net::gathering::Gathering;
 use crate::proto;
 use crate::rpc::checksum;
@@ -20,7 +21,7 @@ use crate::rpc::messages::hello::Preamble;
 use crate::types::limits::{ENVELOPE_BYTES, ENVELOPE_OPS};
 
 /// How often an empty message is sent to the other node while there are no requests. The message carries the
-/// clocks of this node.
+/// clocks of this node. In a large cluster this time is stretched.
 const IDLE: Duration = Duration::from_secs(1);
 /// A frame begins with room for this many bytes, so that it seldom has to grow.
 const FIRST_FRAME_BYTES: usize = 4 << 10;
@@ -73,6 +74,9 @@ pub(super) struct OperationStream {
     connection: u64,
     has_greeted: bool,
     idle: tokio::time::Interval,
+    vigil: Arc<Vigil>,
+    /// The part of the stretch that the next pause gets. The first differs between processes, so that their clocks don't all arrive at once.
+    next_share: f64,
     gathering: Gathering,
     /// Whether the other node expects checksums.
     has_checksums: bool,
@@ -93,13 +97,16 @@ impl OperationStream {
     pub fn open(
         outbox: &Arc<Mutex<Outbox>>,
         preamble: Box<dyn Fn() -> Preamble + Send>,
+        vigil: Arc<Vigil>,
         connection: u64,
         has_checksums: bool,
     ) -> (OperationStream, StreamGuard) {
         *outbox.lock() = Outbox { connection: Some(connection), ..Outbox::default() };
         let stream = OperationStream {
             outbox: outbox.clone(),
+            next_share: f64::from(preamble().nonce.0 as u8) / 256.0,
             preamble,
+            vigil,
             connection,
             has_greeted: false,
             idle: tokio::time::interval(IDLE),
@@ -117,7 +124,10 @@ impl OperationStream {
         if outbox.envelopes.is_empty() {
             outbox.waker = Some(cx.waker().clone());
             drop(outbox);
-            return self.idle.poll_tick(cx).map(|_| Some(Envelope::default()));
+            ready!(self.idle.poll_tick(cx));
+            let share = std::mem::replace(&mut self.next_share, 1.0);
+            self.idle.reset_after(IDLE + (self.vigil.stretch(IDLE) - IDLE).mul_f64(share));
+            return Poll::Ready(Some(Envelope::default()));
         }
         ready!(self.gathering.poll(cx));
         Poll::Ready(outbox.envelopes.pop_front())

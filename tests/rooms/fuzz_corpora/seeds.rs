@@ -382,6 +382,7 @@ fn operations() -> proto::Operations {
         Kind::Workers("scrub".into()),
         Kind::Accept(encode_record(&next_version(None, &add())).into()),
         kind_of(Propose {
+            arrival: quoral::quorum::cas::messages::Arrival::Usual,
             keyspace: quoral::types::ids::KeyspaceId(1),
             key: super::targets::checks::key().0,
             command: add(),

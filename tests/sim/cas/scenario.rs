@@ -10,6 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::client::TICK_MS;
 use super::stage;
+use crate::cluster::regions::{NEIGHBOURS, US, WORLD};
 use crate::cluster::{Setup, Weather, mix};
 use crate::draw::{Mix, one_of};
 use crate::upkeep::{Purge, SKEW_MS, Upkeep};
@@ -77,7 +78,8 @@ pub fn draw(seed: u64) -> Scenario {
         durability: one_of(rng, [Durability::Always, Durability::Always, Durability::Interval]),
         upkeep,
         ..stage::setup(seed, nodes, n)
-    };
+    }
+    .with_drawn_regions([NEIGHBOURS, US, WORLD]);
     let lost_disk = rng.random_bool(0.3);
     let clients = rng.random_range(3..=6);
     let changes = if rng.random_bool(0.35) { changes(rng, nodes, n) } else { Vec::new() };

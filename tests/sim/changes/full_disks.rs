@@ -18,6 +18,7 @@ use super::readers::Reader;
 use crate::cas::client::KEYSPACE;
 use crate::cas::run::Totals;
 use crate::cas::stage::Stage;
+use crate::cluster::Cluster;
 use crate::index::channel;
 
 /// It is less than a quarter of the usual window, so the first volume still takes pages.
@@ -201,6 +202,8 @@ fn a_drain_blames_full_disks_through_any_node_but_only_if_they_are_the_cause() {
     scene.delete(0, &key).expect("it fits into the reserve");
     assert!(is_drain_blamed_on_disks(&mut scene, ROOMY));
 
-    scene.stage.stop(&[1, ROOMY]);
+    for node in [1, ROOMY] {
+        scene.stage.cluster.crash(node, Cluster::LOSES_ALL, false);
+    }
     assert!(!is_drain_blamed_on_disks(&mut scene, 0));
 }

@@ -238,7 +238,14 @@ pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
 
 /// One life of a host. It ends with an error if the node can't start, as the process would. A node whose disk
 /// fails does not end: it refuses requests until the scenario crashes it.
-async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed: u64) -> turmoil::Result {
+async fn live(
+    host: Arc<Host>,
+    config: Config,
+    map: ClusterMap,
+    loss: Loss,
+    seed: u64,
+    near: Duration,
+) -> turmoil::Result {
     let life = host.lives.fetch_add(1, Ordering::Relaxed) + 1;
     host.has_exited.store(false, Ordering::Relaxed);
     let clock = Arc::new(SimClock::new(host.offset.clone()));
@@ -246,7 +253,9 @@ async fn live(host: Arc<Host>, config: Config, map: ClusterMap, loss: Loss, seed
     let lost = host.disks.load(Ordering::Relaxed);
     let id = DiskId(mix(seed, host.id.0, lost << 32));
     let node = loop {
-        let env = Env::new(clock.clone(), network.clone(), CommitMode::Inline, mix(seed, host.id.0, life));
+        let mut env =
+            Env::new(clock.clone(), network.clone(), CommitMode::Inline, mix(seed, host.id.0, life));
+        env.near = near;
         let disk =
             Disk { id, incarnation: Incarnation(1 + lost), names: Incarnation(1 + lost), starts: life };
         let storage: Arc<dyn Storage> = host.storage.clone();
@@ -326,8 +335,14 @@ pub(super) fn add_host(
     let map = map.clone();
     let loss = loss.clone();
     let seed = setup.seed;
+    // Each message takes a tick, even within a zone.
+    let near = if setup.has_distant_peers {
+        Duration::from_millis(3 * setup.weather.tick_ms)
+    } else {
+        Duration::MAX
+    };
     sim.host(host.name.clone(), move || {
-        live(software.clone(), config.clone(), map.clone(), loss.clone(), seed)
+        live(software.clone(), config.clone(), map.clone(), loss.clone(), seed, near)
     });
     host
 }

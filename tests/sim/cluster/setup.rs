@@ -8,6 +8,7 @@ use quoral::security::login::Mode;
 use quoral::types::limits;
 use quoral::types::policy::Durability;
 
+use super::regions::Regions;
 use crate::draw::default_space;
 use crate::history::Space;
 use crate::upkeep::Upkeep;
@@ -34,6 +35,10 @@ pub struct Setup {
     pub offsets: Vec<u64>,
     /// Each node's zone.
     pub zones: Vec<String>,
+    /// How far apart the zones are, beside the weather.
+    pub regions: Option<Regions>,
+    /// Whether the nodes route and wait by distance. Otherwise they take all others for near, however slow the weather is.
+    pub has_distant_peers: bool,
     /// The keyspaces. The first is `default`, which every cluster has from the start.
     pub spaces: Vec<Arc<Space>>,
     /// The network's latency, and the order in which the hosts run.
@@ -80,6 +85,8 @@ impl Setup {
             seed,
             offsets: offsets.to_vec(),
             zones: (0..offsets.len()).map(|node| format!("z{node}")).collect(),
+            regions: None,
+            has_distant_peers: false,
             spaces: vec![Arc::new(default_space(offsets.len())), Arc::new(siblings)],
             weather,
             sync_ms: 0,

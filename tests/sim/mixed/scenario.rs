@@ -12,6 +12,7 @@ use super::restores::Restoring;
 use super::rounds::{Fault, Kinds, Move, Round, Trouble};
 use crate::cas::scenario::purging;
 use crate::client::Port;
+use crate::cluster::regions::{NEIGHBOURS, US};
 use crate::cluster::{Setup, Weather, mix};
 use crate::draw::{Mix, default_space, one_of};
 use crate::history::Space;
@@ -173,7 +174,8 @@ pub fn draw(seed: u64) -> Scenario {
         serves_redis: lanes.iter().any(|lane| lane.port == Port::Redis),
         serves_dynamodb: lanes.iter().any(|lane| lane.port == Port::Dynamodb),
         ..Setup::plain(seed, &offsets, weather)
-    };
+    }
+    .with_drawn_regions([NEIGHBOURS, US]);
     let has_ttls = rng.random_bool(0.75);
     let has_short_ttls = has_ttls && rng.random_bool(0.5);
     let has_deletes = rng.random_bool(0.9);
