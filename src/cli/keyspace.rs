@@ -325,9 +325,15 @@ impl DropArgs {
         if !yes {
             // First the keyspace is looked up. If it does not exist, the user gets the usual error, and no
             // request to confirm the drop.
-            find(global, &name).await?;
+            let found = find(global, &name).await?;
+            let can_be_restored =
+                |of: &proto::HistoryInfo| of.uses.iter().any(|used_for| used_for != "stream");
+            let kept = match found.history.as_ref().is_some_and(can_be_restored) {
+                true => ", but only when its history's window has passed, or with `quoral history discard`",
+                false => "",
+            };
             return Err(CliError::usage(format!(
-                "keyspace {name:?} and all its keys would be deleted permanently; add --yes to confirm"
+                "keyspace {name:?} and all its keys would be deleted permanently{kept}; add --yes to confirm"
             )));
         }
         let request = proto::DropKeyspaceRequest { name, if_version };

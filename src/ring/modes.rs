@@ -185,7 +185,7 @@ impl Modes {
             return Ok(());
         }
         let problem = if self.restores.values().any(|restore| restore.parts.contains_key(&keyspace.id)) {
-            "is closed until its restore is complete; `quoral history restore` without a keyspace shows how far that is"
+            "is closed until its restore is complete; `quoral history restore` without a keyspace shows how far that is, or why it has failed"
         } else {
             "is closed until its restore is complete; if `quoral backup restore` was stopped, run it again"
         };

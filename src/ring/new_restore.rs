@@ -4,6 +4,8 @@
 //! site or deletion protection, and none of the rights that name the source. The TTL of a table is switched off.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::access::Audited;
@@ -51,14 +53,23 @@ pub struct Outset {
     pub starts: BTreeMap<LogId, Vec<LogPosition>>,
 }
 
+/// The times to which a name can be restored: one range for each keyspace that has had it, the oldest first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restorable(pub Vec<RangeInclusive<WallMs>>);
+
+impl fmt::Display for Restorable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words =
+            |times: &RangeInclusive<WallMs>| format!("from {} to {}", times.start().utc(), times.end().utc());
+        f.write_str(&Vec::from_iter(self.0.iter().map(words)).join(", or "))
+    }
+}
+
 /// Why a restore did not begin. Nothing was created, unless the error is [`RestoreError::Failed`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    #[error(
-        "at: is {}, but {keyspace:?} can be restored to a time from {} to {}",
-        at.utc(), earliest.utc(), latest.utc()
-    )]
-    Outside { keyspace: String, at: WallMs, earliest: WallMs, latest: WallMs },
+    #[error("at: is {}, but {keyspace:?} can be restored to a time {times}", at.utc())]
+    Outside { keyspace: String, at: WallMs, times: Restorable },
     /// It also counts as none while it is still being switched on.
     #[error("keyspace: {keyspace:?} {lack}")]
     NoHistory { keyspace: String, lack: String },
@@ -174,18 +185,26 @@ impl ClusterMap {
             return Err(Invalid::new("at", problem).into());
         }
         // If the keyspace of that time can't be restored, the user must learn that an earlier one can.
-        if let Some((log, earliest)) = restorable.last()
-            && let Some(dropped) = log.dropped()
-        {
-            let at = at.unwrap_or(now);
-            return Err(RestoreError::Outside {
-                keyspace: name.into(),
-                at,
-                earliest: *earliest,
-                latest: dropped.at,
-            });
+        if restorable.last().is_some_and(|(log, _)| log.dropped().is_some()) {
+            return Err(self.outside(name, at.unwrap_or(now), now));
         }
         Ok(self.keyspace(name))
+    }
+
+    /// It names the times of dropped keyspaces too. Otherwise a user who is a little late would think that their data is gone.
+    fn outside(&self, name: &str, at: WallMs, now: WallMs) -> RestoreError {
+        let histories = &self.modes.histories;
+        let times_of = |log: &Log| {
+            let latest =
+                log.dropped().filter(|dropped| dropped.is_replaced).map_or(now, |dropped| dropped.at);
+            Some(histories.earliest_time(log)?..=latest)
+        };
+        let named = histories.logs.values().filter(|log| log.name == name);
+        RestoreError::Outside {
+            keyspace: name.into(),
+            at,
+            times: Restorable(named.filter_map(times_of).collect()),
+        }
     }
 
     /// Checks a request, and returns the log of each of its sources.
@@ -210,7 +229,7 @@ impl ClusterMap {
             let (id, log) = histories.open_log(keyspace.id).ok_or_else(no_history)?;
             let earliest = histories.earliest_time(log).ok_or_else(no_history)?;
             if let Some(at) = request.at.filter(|at| !(earliest..=now).contains(at)) {
-                return Err(RestoreError::Outside { keyspace: source.clone(), at, earliest, latest: now });
+                return Err(self.outside(source, at, now));
             }
             logs.push((id, log));
         }

@@ -10,7 +10,7 @@ use crate::types::time::{WallMs, millis};
 use crate::types::units::{self, TIMES};
 
 /// What [`parse_moment`] takes, for the errors of its callers.
-pub const MOMENTS: &str = "a time with its zone as UTC or an offset, such as 2026-03-01T14:05:00Z, a Unix time, such as \
+pub const MOMENTS: &str = "a time with its zone as UTC or an offset, such as 2026-03-01T14:05:00Z (PST, CST, CDT and IST are ambiguous), a Unix time, such as \
                            @1772373900, or how long ago, such as 10m";
 
 /// The formats of chrono, where `TIME` stands for each of the [`TIMES_OF_DAY`]. A weekday may come first.

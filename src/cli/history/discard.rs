@@ -35,8 +35,14 @@ impl DiscardArgs {
         let DiscardArgs { name: keyspace, ended, end_restores, yes } = self;
         let which = if ended { "the ended histories" } else { "all histories" };
         if !yes {
+            let also = match ended {
+                true => "",
+                false => {
+                    ". Without --ended this also switches off its history, and its DynamoDB stream and recovery"
+                }
+            };
             return Err(CliError::usage(format!(
-                "{which} of {keyspace:?} would be deleted permanently, and nothing could be restored from them; \
+                "{which} of {keyspace:?} would be deleted permanently, and nothing could be restored from them{also}; \
                  add --yes to confirm"
             )));
         }

@@ -1,5 +1,6 @@
 //! Dropped keyspaces that are kept for restores, and the discard of histories, in the cluster map.
 
+use quoral::ring::new_restore::Restorable;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,6 +143,11 @@ fn the_time_chooses_among_the_keyspaces_that_have_had_a_name() {
     let chosen = [Some(AT), Some(DROPPED), Some(NOW), None].map(|at| source(&second, at));
     assert_eq!(chosen, [&first, &first, &second, &second].map(|map| Ok(Some(id_in(map)))));
 
+    let between = WallMs(DROPPED.0 + 1);
+    let times = Restorable(vec![CREATED..=DROPPED, NOW..=NOW]);
+    let refused = second.logs_to_restore(&request(Some(between), &[("a", "copy")]), NOW).map(drop);
+    assert_eq!(refused, Err(RestoreError::Outside { keyspace: "a".into(), at: between, times }));
+
     let by_wrong_clock = with_history(AT);
     assert_eq!(source(&by_wrong_clock, Some(CREATED)), Ok(Some(id_in(&first))));
     assert!(
@@ -154,8 +160,11 @@ fn the_time_chooses_among_the_keyspaces_that_have_had_a_name() {
     // Nothing stands for the time of a successor without a history, also after its drop.
     let plain = created(&gone, "a", ModesUpdate::default());
     for map in [dropped(&plain, "a"), plain] {
-        let outside =
-            RestoreError::Outside { keyspace: "a".into(), at: NOW, earliest: CREATED, latest: DROPPED };
+        let outside = RestoreError::Outside {
+            keyspace: "a".into(),
+            at: NOW,
+            times: Restorable(vec![CREATED..=DROPPED]),
+        };
         assert_eq!([Some(AT), None].map(|at| source(&map, at)), [Ok(Some(id_in(&first))), Err(outside)]);
     }
 }

@@ -79,14 +79,8 @@ fn keep_indexes(table: &mut Table, source: &Table, kept: &[String], is_local: bo
 
 fn refusal(error: RestoreError) -> ApiError {
     match error {
-        RestoreError::Outside { keyspace, at, earliest, latest } => {
-            ErrorType::InvalidRestoreTime.with(format!(
-                "Table {keyspace} can be restored to a time from {} to {}, but not to {}",
-                earliest.utc(),
-                latest.utc(),
-                at.utc()
-            ))
-        }
+        RestoreError::Outside { keyspace, at, times } => ErrorType::InvalidRestoreTime
+            .with(format!("Table {keyspace} can be restored to a time {times}, but not to {}", at.utc())),
         RestoreError::NoHistory { keyspace, .. } => ErrorType::PointInTimeRecoveryUnavailable
             .with(format!("Point in time recovery has no restorable times yet for table {keyspace}")),
         RestoreError::Exists(name) => {
