@@ -128,6 +128,7 @@ const ANSWERS: Envelope = Envelope {
         limit(&[21, 14, 1], "proofs.trends.backlogs", REPORTED, Elements),
         limit(&[21, 15], "proofs.holdings", KEYSPACES, Elements),
         limit(&[21, 16], "proofs.history_lags", KEYSPACES, Elements),
+        limit(&[21, 17], "proofs.unreached", NODES, Numbers),
         limit(&[22, 5], "disk.newcomers", NODES, Elements),
         limit(&[23, 1], "workers.workers", REPORTED, Elements),
         limit(&[23, 1, 8], "workers.workers.waits_for", 4 * NODES, Elements),

@@ -35,7 +35,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::util::MapRequest;
 
 use self::outbox::{Envelope, OperationStream, Outbox};
-pub use self::vigil::Vigil;
+pub use self::vigil::{PATIENCE, Vigil};
 use self::waiter::{End, Waiter};
 pub use self::waiter::{Heard, NoAnswer};
 use super::messages::PeerRequest;
@@ -48,7 +48,7 @@ use super::{buffers, checksum};
 use crate::canary::{self, Canary};
 use crate::mailbox::Mailbox;
 use crate::net::transport::{Connection, Network};
-use crate::proto::liveness::{LiveSocket, Patience};
+use crate::proto::liveness::LiveSocket;
 use crate::proto::{self, operation, peer_client::PeerClient};
 use crate::quorum::consent;
 use crate::quorum::distance::RoundTrips;
@@ -63,9 +63,6 @@ use crate::version::hlc::Stamp;
 
 /// No request in a frame has more bytes than this besides its key and its value.
 const ENTRY_BYTES: usize = 192;
-/// How long the other end of a connection between nodes may be silent, while somebody waits for it (`link/vigil.rs`).
-pub(super) const PATIENCE: Patience =
-    Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
 
 /// Why the link has refused a request. The other node has surely not seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

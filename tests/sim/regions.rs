@@ -6,6 +6,7 @@ use quoral::proto::{PutRequest, ScanRequest};
 use crate::cas::client::KEYSPACE;
 use crate::cas::history::{Action, Answer, Request};
 use crate::cas::stage::{Stage, setup};
+use crate::changes::admin::create;
 use crate::clock::now_ms;
 use crate::cluster::regions::{Regions, US, WORLD};
 use crate::cluster::{Cluster, Setup, Weather};
@@ -52,7 +53,7 @@ fn put(stage: &mut Stage, key: &str) -> u64 {
 /// Each key is put, and has a counter that grows twice. All requests go to the first node.
 fn slowest_write(stage: &mut Stage, name: &str) -> u64 {
     // The first requests open the client's connections, and bring the tickets for quick votes.
-    for key in 0..6 {
+    for key in 0..24 {
         add(stage, &format!("first {name} {key}"));
     }
     let of_key = |key: u32| {
@@ -122,6 +123,6 @@ fn the_cluster_map_outlasts_the_largest_zone() {
     for node in [0, 3] {
         stage.cluster.crash(node, Cluster::LOSES_ALL, false);
     }
-    let created = stage.operator.run(&mut stage.cluster, crate::changes::admin::create(channel(1), "new", 1));
+    let created = stage.operator.run(&mut stage.cluster, async { create(channel(1), "new", 1).await });
     created.expect("the voters of the other zones are a majority");
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Vigil;
+use super::vigil::Vigil;
 use crate::net::gathering::Gathering;
 use crate::proto;
 use crate::rpc::checksum;

@@ -10,8 +10,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::PATIENCE;
+use crate::proto::liveness::Patience;
 
+/// How long the other end of a connection between nodes may be silent at the usual pace.
+pub const PATIENCE: Patience =
+    Patience { ping_after: Duration::from_millis(400), answer_within: Duration::from_millis(900) };
 const USUAL_PEERS: u32 = 8;
 /// Each connection looks at its pace within this time.
 const HURRY: Duration = PATIENCE.ping_after.saturating_mul(2);

@@ -31,6 +31,7 @@ async fn the_commands_that_a_drop_names_restore_the_keyspace_and_free_its_space(
     for number in 0..40 {
         shop.put(format!("key{number}"), "old").await.expect("a put");
     }
+    assert!(quoral(&cluster, 2, "keyspace drop shop").contains("only when its history's window has passed"));
     let told = quoral(&cluster, 0, "keyspace drop shop --yes");
     assert!(told.contains("frees no space yet"), "{told}");
     assert!(!quoral(&cluster, 0, "keyspace list").contains("shop"));
@@ -43,7 +44,7 @@ async fn the_commands_that_a_drop_names_restore_the_keyspace_and_free_its_space(
 
     let ended = advised(&quoral(&cluster, 0, "history list"), "history show").to_owned();
     assert!(quoral(&cluster, 8, &ended).contains("key39"));
-    quoral(&cluster, 2, "history discard shop");
+    assert!(quoral(&cluster, 2, "history discard shop").contains("also switches off its history"));
     quoral(&cluster, 0, advised(&told, "history discard"));
     assert!(quoral(&cluster, 8, &ended).contains("discarded"));
     wait_for("the pages are deleted", || histories(&cluster)[0]["discard"] == "erased");

@@ -1,5 +1,6 @@
 //! Logs, streams and recovery, as users switch them on and off.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -340,4 +341,18 @@ fn a_table_that_has_one_partition_at_amazon_gets_one_shard() {
         assert_eq!(shards(units, stream()), 4, "{units:?}");
     }
     assert_eq!(shards(Some((5, 5)), wanted(true)), 4);
+}
+
+#[test]
+fn a_large_cluster_gives_a_history_more_shards_and_each_node_some_to_file() {
+    let _guard = keep_out();
+    let with_history = |map: &ClusterMap, name: &str| {
+        changed(map, KeyspaceChange::Create(keyspace(name, Some(wanted(true)))))
+    };
+    assert_eq!([3, 23, 24].map(|nodes| log(&with_history(&cluster(nodes), "t"), "t").shards), [4, 4, 8]);
+
+    let names = Vec::from_iter((0..16).map(|number| format!("t{number}")));
+    let map = names.iter().fold(cluster(3), |map, name| with_history(&map, name));
+    let of_first_shard = |name: &String| map.filing_partition(log(&map, name), Shard(0));
+    assert!(BTreeSet::from_iter(names.iter().map(of_first_shard)).len() > 2);
 }

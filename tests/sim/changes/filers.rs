@@ -6,6 +6,7 @@ use futures_util::FutureExt as _;
 use quoral::node::host::budget::Reservation;
 use quoral::ring::route::Route;
 use quoral::types::limits::{HINT_PAUSE, HISTORY_MEMORY_BYTES};
+use quoral::types::log_position::Shard;
 use quoral::types::time::millis;
 
 use super::audit::Consumer;
@@ -78,13 +79,20 @@ fn put_and_read_at_once(stage: &mut Stage, node: usize, prefix: &str) -> u64 {
 
 fn lose_a_filer(is_silent: bool) {
     let (mut stage, audit) = stage_with_history(3);
+    // A replica declines the first quick vote of each coordinator, and would get such a trim only as a hint.
+    for node in 0..3 {
+        put_all(&mut stage, node, keys(&format!("first{node}")));
+    }
+    let settled_ms = stage.cluster.now_ms() + AT_ONCE_MS + millis(HINT_PAUSE);
+    assert_trimmed_before(&mut stage, settled_ms);
     let written_ms = put_and_read_at_once(&mut stage, 1, "calm");
     assert_trimmed_before(&mut stage, written_ms + AT_ONCE_MS);
 
     let map = stage.cluster.newest_map();
     let keyspace = map.keyspace(KEYSPACE).expect("it exists");
-    let first_partition = map.partitions.all().next().expect("there are partitions");
-    let filer = map.replicas(keyspace, first_partition).expect("it has owners").nodes()[0].0 as usize - 1;
+    let (_, log) = map.modes.histories.open_log(keyspace.id).expect("it has a history");
+    let partition = map.filing_partition(log, Shard(0));
+    let filer = map.replicas(keyspace, partition).expect("it has owners").nodes()[0].0 as usize - 1;
     // It takes its own reports with it, and those that it has got.
     put_all(&mut stage, filer, keys("before"));
     stage.cluster.crash(filer, Cluster::LOSES_ALL, is_silent);
@@ -103,7 +111,7 @@ fn lose_a_filer(is_silent: bool) {
     let writes: Vec<Write> = stage.client.history.borrow().operations.iter().filter_map(write_of).collect();
     let logged =
         audit.judge(&mut stage, Some(&writes), &mut Totals::default()).unwrap_or_else(|why| panic!("{why}"));
-    assert_eq!(logged.changes.len(), 4 * KEYS);
+    assert_eq!(logged.changes.len(), 7 * KEYS);
 }
 
 fn filed(stage: &Stage) -> u64 {

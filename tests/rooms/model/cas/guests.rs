@@ -15,7 +15,7 @@ const GUEST_BUYS: Setup =
     Setup { requests: &[at(1, Swap(None, 1)).being(Guest), at(0, Swap(None, 2))], ..THREE_NODES };
 /// The first home replica has a ballot that is older than that of the guest.
 const AFTER_A_HEAD_START: Setup = Setup {
-    requests: &[at(0, Put(1)), at(1, Add(10)).being(Guest)],
+    requests: &[at(0, Put(1)), at(1, Add(10)).being(Guest), at(0, Add(100))],
     prefix: &[Run(0, &[0, 2])],
     has_head_starts: true,
     ..THREE_NODES
