@@ -16,6 +16,8 @@
 //!    the target has all its hints.
 //! 7. When a pass has lasted for [`BACKLOG_URGENT`], late answers let the window grow too. A target that serves clients always
 //!    answers late, and with the smallest window it would get its hints more slowly than they were made.
+//! 8. The window of a far target grows faster and further: once more for each [`HINT_WINDOW_TRIP_US`] in its fastest answer. Otherwise
+//!    another continent gets 3 000 hints a second, however idle it is.
 //!
 //! Invariants: no hint is in flight twice at the same time. The bytes in flight exceed the window only if a
 //! single hint is larger than it.
@@ -24,7 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::machine::Machine;
-use crate::types::limits::BACKLOG_URGENT;
+use crate::types::limits::{BACKLOG_URGENT, HINT_WINDOW_TRIP_US, HINT_WINDOWS_MAX};
 use crate::types::time::Mono;
 
 /// The limits for the delivery of hints to one target.
@@ -32,7 +34,7 @@ use crate::types::time::Mono;
 pub struct Pace {
     /// How many bytes of hints may be sent in a second.
     pub rate: u64,
-    /// The smallest and the largest size of the window (the limit on bytes in flight), in bytes.
+    /// The smallest and the largest size of the window (the limit on bytes in flight) for a near target, in bytes.
     pub window: (u64, u64),
     /// If an answer takes this much longer than the fastest one, the window gets smaller.
     pub delay: Duration,
@@ -272,9 +274,10 @@ impl Delivery {
         let fastest = self.fastest[0].min(self.fastest[1]);
         let late = u64::try_from(self.pace.delay.as_micros()).unwrap_or(u64::MAX);
         if took.saturating_sub(fastest) <= late || now >= self.began + BACKLOG_URGENT {
-            // The window grows by its smallest size in each round trip.
-            let step = self.pace.window.0.saturating_mul(flying.bytes) / self.window.max(1);
-            self.window = (self.window + step.max(1)).min(self.pace.window.1);
+            let windows = (1 + fastest / HINT_WINDOW_TRIP_US).min(HINT_WINDOWS_MAX);
+            // Each of those windows grows by its smallest size in each round trip.
+            let step = (windows * self.pace.window.0).saturating_mul(flying.bytes) / self.window.max(1);
+            self.window = (self.window + step.max(1)).min(windows * self.pace.window.1);
         } else if flying.since >= self.halved {
             self.window = (self.window / 2).max(self.pace.window.0);
             self.halved = now;
@@ -305,9 +308,10 @@ impl Machine for Delivery {
     }
 
     fn check_invariants(&self) {
-        assert!(self.flying.len() <= 1 || self.in_flight() <= self.window.max(self.pace.window.1));
+        let largest = HINT_WINDOWS_MAX * self.pace.window.1;
+        assert!(self.flying.len() <= 1 || self.in_flight() <= largest);
         assert!(self.queue.iter().all(|hint| !self.flying.contains_key(&hint.seq)));
-        assert!(self.pace.window.0 <= self.window && self.window <= self.pace.window.1);
+        assert!(self.pace.window.0 <= self.window && self.window <= largest);
         assert!(self.up || (self.queue.is_empty() && self.flying.is_empty()));
     }
 }

@@ -354,6 +354,10 @@ pub const HINT_BYTES_MAX: u64 = 1 << 40;
 pub const HINT_RATE_MAX: u64 = 10 << 30;
 /// The least and the greatest number of bytes of hints in flight to one node: 14 small hints, or about 450.
 pub const HINT_WINDOW_BYTES: (u64, u64) = (16 << 10, 512 << 10);
+/// A node whose fastest answer takes a multiple of this time gets as many further windows of hints, but at most
+/// [`HINT_WINDOWS_MAX`] in all.
+pub const HINT_WINDOW_TRIP_US: u64 = 20_000;
+pub const HINT_WINDOWS_MAX: u64 = 8;
 /// The delivery of hints adds this to the size of each hint, in bytes, when it counts how much it sends.
 /// Storing even a small hint takes the target as much time as a kilobyte.
 pub const HINT_COST_BYTES: u64 = 1 << 10;
@@ -395,7 +399,7 @@ pub const HISTORY_WINDOW_MIN: Duration = Duration::from_secs(3_600);
 pub const HISTORY_WINDOW_MAX: Duration = Duration::from_secs(35 * 24 * 3_600);
 /// The usual number of shards of a history.
 pub const HISTORY_SHARDS: u16 = 4;
-/// A larger cluster gives a new history one shard for this many nodes, rounded down to a power of two.
+/// A larger cluster gives a new stream one shard for this many nodes, rounded down to a power of two.
 pub const NODES_PER_SHARD: usize = 3;
 /// The most shards of a history. A sequence number has three digits for the shard.
 pub const HISTORY_SHARDS_MAX: u16 = 256;
