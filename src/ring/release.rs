@@ -121,6 +121,8 @@ pub struct Brings {
     pub chosen_voters: bool,
     /// Whether a node can send a `cas` command as a guest, or as a yielded one (rules 20 and 21 of `src/quorum/cas/mod.rs`).
     pub guests: bool,
+    /// Whether a prepare can name the version that the coordinator has.
+    pub named_versions: bool,
     /// Whether a node can ask for a tree only if that is small. An older release would send its first record, however large.
     pub small_trees: bool,
     /// Whether a hash picks the filer of each shard. With two ways to pick it, a shard might have no usual filer.
@@ -192,6 +194,7 @@ impl ReleaseLevel {
             doubted_dates: level >= 15,
             chosen_voters: level >= 15,
             guests: level >= 15,
+            named_versions: level >= 15,
             small_trees: level >= 15,
             spread_filers: level >= 15,
         }

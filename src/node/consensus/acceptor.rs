@@ -24,7 +24,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
 use crate::types::ids::{Nonce, TreeId};
 use crate::types::limits::TIMEOUT_DEFAULT;
-use crate::version::cas::version::{BallotNumber, CasBallot};
+use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion};
 use crate::version::record::Record;
 use crate::version::{codec, large};
 
@@ -57,7 +57,7 @@ impl Acceptor {
         }
         let hash = KeyHash::of(&storage_key);
         let (version, bytes, annex, terms) = match motion {
-            Motion::Prepare(ballot) => return self.promise(tree, storage_key, hash, ballot, done),
+            Motion::Prepare(ballot, _) => return self.promise(tree, storage_key, hash, ballot, done),
             Motion::Accept(version, bytes, annex, terms) => (version, bytes, annex, terms),
         };
         // Even if this replica refuses the version, the next coordinator may find it on another one.
@@ -110,16 +110,16 @@ impl Acceptor {
         }
     }
 
+    /// This replica's version of the key, if that is in the caches. It may not be on the disk yet.
+    pub fn cached_version(&self, storage_key: &[u8]) -> Option<Arc<CasVersion>> {
+        let copy = self.committer.read_cached(|storage| fetch_for_get(storage, storage_key))?.ok()??;
+        let record = large::sharing(&copy.bytes, || codec::decode_record(&copy.bytes)).ok()?;
+        record.cas().ok().cloned()
+    }
+
     /// Whether this process has made the key's newest version that this replica has.
     pub fn has_written_last(&self, storage_key: &[u8]) -> bool {
-        let is_own = |copy: Copy| {
-            let record = large::sharing(&copy.bytes, || codec::decode_record(&copy.bytes));
-            record.is_ok_and(|record| {
-                record.cas().is_ok_and(|version| version.receipts.is_made_by(self.process))
-            })
-        };
-        let found = self.committer.read_cached(|storage| fetch_for_get(storage, storage_key));
-        found.and_then(Result::ok).flatten().is_some_and(is_own)
+        self.cached_version(storage_key).is_some_and(|version| version.receipts.is_made_by(self.process))
     }
 
     /// When this returns, each vote at or below `number` is on the disk, or will never be given.

@@ -380,6 +380,14 @@ impl RunningKey {
         move |terms| Motion::Accept(version.clone(), record.clone(), annex.clone(), terms)
     }
 
+    /// Naming the own version in a prepare costs a second read, which pays only if the values would cross regions.
+    fn version_to_name(&self) -> Option<Arc<CasVersion>> {
+        let Consensus { acceptor, links, .. } = &*self.consensus;
+        let is_distant = !links.distances().farthest(&self.route.homes).is_zero();
+        let may_name = is_distant && self.route.map.level.brings().named_versions;
+        may_name.then(|| acceptor.cached_version(&self.key.storage_key))?
+    }
+
     fn carry_out(&mut self, effect: Effect) {
         let me = self.consensus.me;
         match effect {
@@ -387,12 +395,13 @@ impl RunningKey {
                 self.consensus.acceptor.metrics.cas_prepares.inc();
                 self.missed = None;
                 self.begin_poll(poll);
-                self.route.homes.iter().for_each(|node| self.ask(*node, poll, Motion::Prepare(ballot)));
+                let motion = Motion::Prepare(ballot, self.version_to_name());
+                self.route.homes.iter().for_each(|node| self.ask(*node, poll, motion.clone()));
             }
             Effect::PrepareOwn(poll, ballot) => {
                 self.missed = None;
                 self.begin_poll(poll);
-                self.ask(me, poll, Motion::Prepare(ballot));
+                self.ask(me, poll, Motion::Prepare(ballot, None));
             }
             Effect::Accept(poll, version, annex) => {
                 let motion = self.begin_version(poll, version, annex);

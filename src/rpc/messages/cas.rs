@@ -22,7 +22,7 @@ use crate::types::limits::{TIMEOUT_MAX, VALUE_BYTES_MAX};
 use crate::version::cas::annex::{Annex, Topic};
 use crate::version::cas::command::{Command, CommandResult};
 use crate::version::cas::program_reply::ProgramReply;
-use crate::version::cas::receipts::{Obstacle, Outcome};
+use crate::version::cas::receipts::{Obstacle, Outcome, Receipts};
 use crate::version::cas::version::{BallotNumber, CasBallot, CasVersion, Register};
 use crate::version::record::Payload;
 use crate::version::{codec, large};
@@ -52,15 +52,22 @@ fn read_answer<T: DeserializeOwned>(answer: answer::Kind) -> Option<T> {
 /// The two phases of Paxos.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Motion {
-    /// Asks for a promise.
-    Prepare(CasBallot),
+    /// Asks for a promise. From level 15 on it may name the coordinator's version, and a replica with the same one then omits the
+    /// content. Only the ballot travels, so the replica sees that version as an empty one.
+    Prepare(CasBallot, Option<Arc<CasVersion>>),
     /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas. With terms, it is a quick vote.
     Accept(Arc<CasVersion>, Bytes, Option<Arc<Annex>>, Option<Terms>),
 }
 
 impl Motion {
     pub(super) fn read_prepare(body: &[u8]) -> Result<Motion, PeerRefusal> {
-        decode(body).map(Motion::Prepare)
+        if let Ok(ballot) = decode(body) {
+            return Ok(Motion::Prepare(ballot, None));
+        }
+        let (ballot, named) = decode(body)?;
+        let (register, receipts) = (Register::ABSENT, Receipts::default());
+        let empty = CasVersion { ballot: named, is_vote: false, register, receipts };
+        Ok(Motion::Prepare(ballot, Some(Arc::new(empty))))
     }
 
     pub(super) fn read_accept(
@@ -90,15 +97,34 @@ pub struct AskAcceptor {
     pub motion: Motion,
 }
 
+/// If a promise shows the version that the prepare has named, it gets the content of `named`. That empties it at the replica, and
+/// fills it again at the coordinator.
+fn with_content_of(named: Option<Arc<CasVersion>>, response: Response) -> Response {
+    match (named, &response) {
+        (Some(named), Response::Promised(Some(found))) if found.ballot == named.ballot => {
+            let version = CasVersion { is_vote: found.is_vote, ..Arc::unwrap_or_clone(named) };
+            Response::Promised(Some(Arc::new(version)))
+        }
+        _ => response,
+    }
+}
+
 impl PeerRequest for AskAcceptor {
     type Answer = Response;
-    type Context = ();
+    /// The version that a prepare names.
+    type Context = Option<Arc<CasVersion>>;
 
-    fn context(&self) {}
+    fn context(&self) -> Self::Context {
+        match &self.motion {
+            Motion::Prepare(_, named) => named.clone(),
+            Motion::Accept(..) => None,
+        }
+    }
 
     fn into_wire(self) -> proto::Operation {
         let kind = match self.motion {
-            Motion::Prepare(ballot) => operation::Kind::Prepare(encode(&ballot)),
+            Motion::Prepare(ballot, None) => operation::Kind::Prepare(encode(&ballot)),
+            Motion::Prepare(ballot, Some(named)) => operation::Kind::Prepare(encode(&(ballot, named.ballot))),
             Motion::Accept(_, record, None, None) => operation::Kind::Accept(record),
             Motion::Accept(_, record, annex, terms) => {
                 let room =
@@ -111,14 +137,15 @@ impl PeerRequest for AskAcceptor {
         on_key(self.keyspace, &self.key, kind)
     }
 
-    fn write_answer((): (), response: Response) -> answer::Kind {
+    fn write_answer(named: Self::Context, response: Response) -> answer::Kind {
+        let response = with_content_of(named, response);
         let value_bytes =
             if let Response::Promised(Some(version)) = &response { version.register.bytes() } else { 0 };
         answer::Kind::Cas(encode_with_values(&response, value_bytes))
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<Response> {
-        read_answer(answer)
+    fn read_answer(named: Self::Context, answer: answer::Kind) -> Option<Response> {
+        read_answer(answer).map(|response| with_content_of(named, response))
     }
 }
 

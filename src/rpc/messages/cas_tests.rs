@@ -112,3 +112,43 @@ fn the_fingerprint_of_a_write_stays() {
         assert_eq!(u32::from_be_bytes(write.fingerprint()), with_condition, "{write:?}");
     }
 }
+
+#[test]
+fn a_promise_omits_the_value_that_the_coordinator_has() {
+    let ballot = |number| CasBallot {
+        epoch: MapVersion(1),
+        number: BallotNumber(number),
+        process: Nonce(3),
+        sequel: 0,
+    };
+    let version = |number, is_vote| {
+        let register = Register { payload: Payload::Value(vec![7; 1_000].into()), ..Register::ABSENT };
+        Some(Arc::new(CasVersion {
+            ballot: ballot(number),
+            is_vote,
+            register,
+            receipts: Receipts::default(),
+        }))
+    };
+    for (named, found, travels) in [
+        (version(5, true), version(5, true), false),
+        (version(5, true), version(5, false), false),
+        (version(5, false), version(5, true), false),
+        (version(5, true), version(6, true), true),
+        (version(5, true), version(4, true), true),
+        (version(5, true), None, false),
+        (None, version(5, true), true),
+    ] {
+        let ask = |motion| AskAcceptor { keyspace: KeyspaceId(1), key: Key::new("k", "").unwrap(), motion };
+        let sent = ask(Motion::Prepare(ballot(9), named));
+        let Some(operation::Kind::Prepare(body)) = sent.clone().into_wire().kind else {
+            panic!("no prepare")
+        };
+        let arrived = ask(Motion::read_prepare(&body).unwrap());
+        assert!(matches!(arrived.motion, Motion::Prepare(asked, _) if asked == ballot(9)));
+
+        let answer = AskAcceptor::write_answer(arrived.context(), Response::Promised(found.clone()));
+        assert_eq!(answer.encoded_len() > 1_000, travels);
+        assert_eq!(AskAcceptor::read_answer(sent.context(), answer), Some(Response::Promised(found)));
+    }
+}
