@@ -6,7 +6,7 @@
 //! no code for the history.
 //!
 //! A *log* is the history of one keyspace from switching on to switching off. It has a few *shards*. Each is a fixed range of
-//! partitions, with its own row of pages. Its filer is the first owner of its first partition that answers, but rivals are harmless.
+//! partitions, with its own row of pages. Its filer is the first owner that answers of one of those partitions, but rivals are harmless.
 //! Coordinators tell the filer which keys they have written. These reports may get lost, because rule 7 finds such keys again.
 //!
 //! # Rules

@@ -70,8 +70,12 @@ impl Histories {
 }
 
 impl ClusterMap {
-    /// One node files each shard, so a larger cluster gets more of them.
-    fn usual_shards(&self) -> u16 {
+    /// One node files each shard, so a larger cluster gets more of them. Only a stream does, because its consumers ask for its shards.
+    fn stream_shards(&self, keyspace: KeyspaceId) -> u16 {
+        // At Amazon the stream of a small table has one shard, and some consumers read no other.
+        if self.modes.tables.get(&keyspace).is_some_and(|table| table.capacity.fits_one_partition()) {
+            return 1;
+        }
         let wanted = (self.layout.members.len() / NODES_PER_SHARD).max(HISTORY_SHARDS.into());
         let most = self.partitions.count().min(HISTORY_SHARDS_MAX.into());
         1 << wanted.ilog2().min(most.ilog2())
@@ -209,10 +213,8 @@ impl ClusterMap {
         }
         let is_empty = is_new && !self.modes.restoring.contains_key(&keyspace.id);
         let open = LogState::Open { since: Stamp::at(update.now), wall: update.now };
-        // At Amazon the stream of a small table has one shard, and some consumers read no other.
-        let is_small =
-            self.modes.tables.get(&keyspace.id).is_some_and(|table| table.capacity.fits_one_partition());
-        let usual_shards = if is_small && update.stream.is_some() { 1 } else { self.usual_shards() };
+        let usual_shards =
+            if update.stream.is_some() { self.stream_shards(keyspace.id) } else { HISTORY_SHARDS };
         let log = Log {
             keyspace: keyspace.id,
             name: name.clone(),

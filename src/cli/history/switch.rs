@@ -13,7 +13,7 @@ pub struct HistoryArgs {
     /// Keep each change of a cas keyspace, for `quoral history`; writes then cost more.
     #[arg(long)]
     pub history: bool,
-    /// Shards of that history, a power of two; it can't be changed later. [default: 4, or more from 24 nodes on]
+    /// Shards of that history, a power of two; it can't be changed later. [default: 4]
     #[arg(long, requires = "history", value_name = "COUNT", value_parser = whole::<u32>(1..=HISTORY_SHARDS_MAX.into()))]
     pub shards: Option<u32>,
 }

@@ -344,12 +344,18 @@ fn a_table_that_has_one_partition_at_amazon_gets_one_shard() {
 }
 
 #[test]
-fn a_large_cluster_gives_a_history_more_shards_and_each_node_some_to_file() {
+fn a_large_cluster_gives_a_stream_more_shards_and_each_node_some_to_file() {
     let _guard = keep_out();
     let with_history = |map: &ClusterMap, name: &str| {
         changed(map, KeyspaceChange::Create(keyspace(name, Some(wanted(true)))))
     };
-    assert_eq!([3, 23, 24].map(|nodes| log(&with_history(&cluster(nodes), "t"), "t").shards), [4, 4, 8]);
+    let stream_shards = |nodes| {
+        let mut spec = keyspace("t", Some(begin(StreamView::KeysOnly, Vec::new())));
+        spec.modes.table = Some(table().into());
+        log(&changed(&cluster(nodes), KeyspaceChange::Create(spec)), "t").shards
+    };
+    assert_eq!([3, 23, 24].map(stream_shards), [4, 4, 8]);
+    assert_eq!(log(&with_history(&cluster(24), "t"), "t").shards, 4);
 
     let names = Vec::from_iter((0..16).map(|number| format!("t{number}")));
     let map = names.iter().fold(cluster(3), |map, name| with_history(&map, name));
