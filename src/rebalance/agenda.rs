@@ -16,6 +16,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+
 use crate::machine::Machine;
 use crate::ring::transition::partition_copy::{self, TakePage};
 use crate::types::ids::TreeId;
@@ -97,7 +99,12 @@ impl Agenda {
 
     fn add(&mut self, (tree, task): Task) {
         match task {
-            partition_copy::Effect::Take(TakePage { after: None, .. }) => self.new.push_back((tree, task)),
+            // A copy that has only found out that it is large goes on after the empty key.
+            partition_copy::Effect::Take(TakePage { ref after, .. })
+                if after.as_ref().is_none_or(Bytes::is_empty) =>
+            {
+                self.new.push_back((tree, task))
+            }
             partition_copy::Effect::Take(..) | partition_copy::Effect::Compare(_) => {
                 self.begun.push_back((tree, task))
             }

@@ -38,8 +38,8 @@ pub enum Event {
     Stored {
         /// The bytes of its messages.
         bytes: u64,
-        /// How long the source took for it, with the way there and back.
-        answered_in: Duration,
+        /// How long the source took for it, beyond its distance. A small tree does not tell, because it waits for the many others.
+        answered_in: Option<Duration>,
         /// How long the commit thread worked on it.
         stored_in: Duration,
         /// Whether this node or the source serves clients.
@@ -93,9 +93,13 @@ impl Machine for Pace {
 
     fn step(&mut self, now: Mono, event: Event, effects: &mut Vec<Effect>) {
         let Event::Stored { bytes, answered_in, stored_in, is_busy, is_planned } = event;
-        let large_takes_us =
-            answered_in.as_micros() * (TRANSFER_LARGE * TRANSFER_BYTES) as u128 / u128::from(bytes.max(1));
-        self.has_large_pages = !is_busy && self.rate.is_none() && large_takes_us <= LARGE_WITHIN.as_micros();
+        let is_quick = answered_in.is_some_and(|took| {
+            let large_us =
+                took.as_micros() * (TRANSFER_LARGE * TRANSFER_BYTES) as u128 / u128::from(bytes.max(1));
+            large_us <= LARGE_WITHIN.as_micros()
+        });
+        self.has_large_pages = !is_busy && self.rate.is_none() && is_quick;
+        let answered_in = answered_in.unwrap_or(stored_in);
         let later = if is_planned { stored_in * TRANSFER_ENGINE_WORK } else { Duration::ZERO };
         let for_rate = self.rate.map_or(0, |rate| bytes.saturating_mul(1_000_000) / rate.max(1));
         let for_clients = match is_busy {

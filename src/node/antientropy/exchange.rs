@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use super::own::OwnTrees;
 use crate::antientropy::exchange::{
@@ -99,6 +99,8 @@ pub struct ExchangeParts {
     pub rate: u64,
     /// The greatest age of a record that may still be stored. An older one might bring back a purged key.
     pub message_age: Duration,
+    /// The exchanges of a change of the nodes or of a refill that may move records at a time. Hundreds of them compare their sums at once.
+    pub movers: Arc<Semaphore>,
 }
 
 impl ExchangeParts {

@@ -71,6 +71,9 @@ impl Talk<'_> {
         if canary::is_on(Canary::ExchangeOneWay) {
             to_send.clear();
         }
+        let is_transfer = matches!(self.purpose, Purpose::Refill | Purpose::HandOn(_));
+        let has_records = !wanted.is_empty() || !to_send.is_empty();
+        let _turn = if is_transfer && has_records { self.parts.movers.acquire().await.ok() } else { None };
         let fetched = self.fetch(tree, span, wanted, left).await?;
         let sent = self.give(tree, &to_send, &fetched).await?;
         Ok((u64::try_from(fetched.len()).unwrap_or(0), sent))

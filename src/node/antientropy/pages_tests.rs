@@ -41,7 +41,27 @@ fn exchange_parts(storage: Arc<dyn Storage>) -> ExchangeParts {
         request_ids: 100,
     };
     let admission = Arc::new(Admission::new(serving, clock.clone(), &limits));
-    ExchangeParts { trees, links, admission, metrics, mode, rate: u64::MAX, message_age: AGE }
+    let movers = Arc::new(tokio::sync::Semaphore::new(1));
+    ExchangeParts { trees, links, admission, metrics, mode, rate: u64::MAX, message_age: AGE, movers }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_waits_for_its_turn_only_if_it_moves_records() {
+    let parts = exchange_parts(Arc::new(MemoryStorage::default()));
+    let progress = watch::Sender::new(Progress::default());
+    let (peer, purpose, salt) = (PEER, Purpose::Refill, Salt::WIDE);
+    let tree = TreeId { partition: PartitionId(3), keyspace: KeyspaceId(1) };
+    let owners = samples::map(2).owners_of(tree);
+    let talk =
+        Talk { parts: &parts, peer, progress: &progress, purpose, salt, owners, ticket: None, sections: 1 };
+    let ends = async |fetch| {
+        let differences = vec![(TreeNode::ROOT, Resolved { fetch, ..Resolved::default() })];
+        tokio::time::timeout(AGE, talk.repair(tree, None, differences, &mut LeftOut::default())).await.is_ok()
+    };
+    let other = parts.movers.acquire().await;
+    assert_eq!([ends(vec![]).await, ends(vec![7]).await], [true, false]);
+    drop(other);
+    assert!(ends(vec![7]).await);
 }
 
 /// F04: the age of a record counts from when it was read, not from when it was sent. If the link has no room

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::antientropy::proofs::Proofs;
 use crate::api::guard::Guard;
@@ -44,6 +44,7 @@ use crate::replica::refill::Refill;
 use crate::ring::upgrade::Outlook;
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::due::DueTombstones;
+use crate::types::limits::TRANSFERS;
 
 /// The parts of a node that most of the others use.
 pub struct Core {
@@ -145,6 +146,7 @@ impl Core {
             mode: self.env.commit,
             rate: config.repair.rate_bytes,
             message_age: self.message_age,
+            movers: Arc::new(Semaphore::new(TRANSFERS)),
         };
         let map = self.maps.watch();
         Arc::new(Repairs::new(parts, map, self.env.clone(), &config.repair, proofs))

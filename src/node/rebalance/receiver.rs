@@ -156,11 +156,10 @@ impl ReceiverParts {
         };
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let waited = Duration::from_micros(answered.micros_since(began));
-        // The source has not worked while the messages were on their way, or while a small tree waited for the many others.
         let distance = self.links.distances().of(source);
         let event = pace::Event::Stored {
             bytes,
-            answered_in: if only_if_small { stored_in } else { waited.saturating_sub(distance) },
+            answered_in: (!only_if_small).then(|| waited.saturating_sub(distance)),
             stored_in,
             is_busy,
             is_planned: copy.is_some(),

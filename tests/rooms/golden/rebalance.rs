@@ -80,7 +80,7 @@ fn pace_event(words: &[&str]) -> pace::Event {
     let number = |name: &str| o.get(name).map_or(0, |text| text.parse().expect("a number"));
     pace::Event::Stored {
         bytes: number("bytes"),
-        answered_in: Duration::from_millis(number("answered")),
+        answered_in: (!words.contains(&"small")).then(|| Duration::from_millis(number("answered"))),
         stored_in: Duration::from_millis(number("stored")),
         is_busy: words.contains(&"busy"),
         is_planned: words.contains(&"planned"),
