@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::ClusterMap;
 use super::member::Member;
+use super::release::ReleaseLevel;
 use crate::types::ids::NodeId;
 use crate::types::limits::VOTERS_MAX;
 
@@ -27,7 +28,11 @@ fn deciding_zone<'a>(voters: &[&'a Member]) -> Option<(&'a str, usize)> {
 }
 
 /// The voters among these members.
-pub fn choose_voters(members: &[Member], present: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub fn choose_voters(
+    members: &[Member],
+    present: &BTreeSet<NodeId>,
+    level: ReleaseLevel,
+) -> BTreeSet<NodeId> {
     let mut zones: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
     for member in members {
         zones.entry(&member.zone).or_default().push(member);
@@ -38,19 +43,21 @@ pub fn choose_voters(members: &[Member], present: &BTreeSet<NodeId>) -> BTreeSet
     let ranks = 0..zones.values().map(Vec::len).max().unwrap_or(0);
     let in_turn = ranks.flat_map(|rank| zones.values().filter_map(move |members| members.get(rank)));
     let mut voters: Vec<&Member> = in_turn.copied().take(VOTERS_MAX).collect();
-    while zones.len() >= ZONES_FOR_A_SPREAD && deciding_zone(&voters).is_some() {
+    let must_spread = level.brings().chosen_voters && zones.len() >= ZONES_FOR_A_SPREAD;
+    while must_spread && deciding_zone(&voters).is_some() {
         voters.pop();
     }
     voters.into_iter().map(|voter| voter.id).collect()
 }
 
 impl ClusterMap {
-    /// The members that should vote, if they are not those that do. `None` while the nodes change, because the change chooses them.
-    pub fn due_voters(&self) -> Option<BTreeSet<NodeId>> {
+    /// The members that should vote, if they are not those that do. They must all be up, so that the choice can't freeze the map.
+    /// `None` while the nodes change, because the change chooses them.
+    pub fn due_voters(&self, is_up: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let present = self.voters().collect();
-        let chosen = choose_voters(&self.layout.members, &present);
+        let chosen = choose_voters(&self.layout.members, &present, self.level);
         let may_choose = self.level.brings().chosen_voters && self.plans.change.is_none();
-        (may_choose && chosen != present).then_some(chosen)
+        (may_choose && chosen != present && chosen.iter().copied().all(is_up)).then_some(chosen)
     }
 
     pub fn set_voters(&mut self, voters: &BTreeSet<NodeId>) {
@@ -58,9 +65,9 @@ impl ClusterMap {
         self.plans.voteless = members.filter(|id| !voters.contains(id)).collect();
     }
 
-    /// The next map, which has the [`ClusterMap::due_voters`]. They must all be up, so that the choice can't freeze the map.
+    /// The next map, which has the [`ClusterMap::due_voters`].
     pub fn with_due_voters(&self, is_up: impl Fn(NodeId) -> bool) -> Option<ClusterMap> {
-        let voters = self.due_voters().filter(|voters| voters.iter().copied().all(is_up))?;
+        let voters = self.due_voters(is_up)?;
         let mut next = self.next_version().ok()?;
         next.set_voters(&voters);
         Some(next)
@@ -86,7 +93,6 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::release::ReleaseLevel;
     use crate::ring::samples;
 
     /// The zones have these numbers of nodes, and all nodes vote.
@@ -104,7 +110,7 @@ mod tests {
         for code in 0..6 * 6 * 6 * 3 {
             let sizes = [1 + code % 6, 1 + code / 6 % 6, 1 + code / 36 % 6, code / 216];
             let mut map = map(&sizes);
-            if let Some(voters) = map.due_voters() {
+            if let Some(voters) = map.due_voters(|_| true) {
                 map.set_voters(&voters);
             }
             let voters: Vec<&Member> = map.voters().filter_map(|id| map.member(id)).collect();
@@ -113,14 +119,18 @@ mod tests {
                 let left = voters.iter().filter(|voter| voter.zone != lost.zone).count();
                 assert!(left > voters.len() / 2, "{sizes:?} without {}", lost.zone);
             }
-            assert_eq!((map.due_voters(), map.voter_warning()), (None, None), "{sizes:?}");
+            assert_eq!((map.due_voters(|_| true), map.voter_warning()), (None, None), "{sizes:?}");
         }
     }
 
     #[test]
     fn all_vote_if_no_choice_would_help() {
         for sizes in [&[3][..], &[3, 1], &[2, 2, 1], &[3, 3, 3]] {
-            assert_eq!((map(sizes).due_voters(), map(sizes).voter_warning()), (None, None), "{sizes:?}");
+            assert_eq!(
+                (map(sizes).due_voters(|_| true), map(sizes).voter_warning()),
+                (None, None),
+                "{sizes:?}"
+            );
         }
     }
 
@@ -130,6 +140,7 @@ mod tests {
         let older = ClusterMap { level: ReleaseLevel(14), ..map.clone() };
         assert!(older.voter_warning().is_some_and(|text| text.starts_with("zone z0 has 2 of the 4 voters")));
         assert_eq!(older.with_due_voters(|_| true), None);
+        assert_eq!(choose_voters(&older.layout.members, &BTreeSet::new(), older.level).len(), 4);
         assert_eq!(map.with_due_voters(|node| node != NodeId(3)), None);
         let next = map.with_due_voters(|node| node != NodeId(2)).expect("n2 gets no vote");
         assert_eq!((map.check_next(&next), next.voters().count()), (Ok(()), 3));

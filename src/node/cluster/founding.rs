@@ -44,7 +44,7 @@ impl Maps {
             Ok(next) => ClusterMap { level, ..next },
             Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
         };
-        if let Some(voters) = next.due_voters() {
+        if let Some(voters) = next.due_voters(|node| node == self.me || links.up(node).is_some()) {
             next.set_voters(&voters);
         }
         if let Err(failure) = self.propose_step(links, current, next).await {

@@ -103,7 +103,7 @@ impl Stepper {
         let mut maps = self.maps.watch();
         loop {
             let map = maps.borrow_and_update().clone();
-            if map.plans.change.is_none() && map.due_voters().is_none() {
+            if map.plans.change.is_none() && map.due_voters(|_| true).is_none() {
                 if maps.changed().await.is_err() {
                     return;
                 }

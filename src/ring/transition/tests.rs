@@ -387,7 +387,7 @@ fn an_edit_names_the_map_that_it_was_planned_on() {
 #[test]
 fn voters_are_spread_over_the_zones() {
     let members: Vec<Member> = (1..=30).map(member).collect();
-    let voters = choose_voters(&members, &[28, 29, 30].map(NodeId).into());
+    let voters = choose_voters(&members, &[28, 29, 30].map(NodeId).into(), ReleaseLevel::NEWEST);
     let mut zones: BTreeMap<u64, usize> = BTreeMap::new();
     voters.iter().for_each(|id| *zones.entry(id.0 % 3).or_default() += 1);
     assert_eq!(zones.into_values().collect::<Vec<_>>(), [3, 3, 3]);
