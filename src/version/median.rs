@@ -31,8 +31,8 @@
 //! 1. A node reports only its own belief, and never the range. Two nodes would otherwise widen each other's ranges without end.
 //! 2. A peer is not counted after its link has broken, or when it has been silent for two windows. Otherwise the wrong clock of a
 //!    stopped node could form a majority with one that goes wrong later.
-//! 3. The difference between the monotonic clocks is kept during a silence. A live link is only silent when
-//!    this process was suspended, and the messages that it reads first afterwards are old.
+//! 3. The difference between the monotonic clocks is kept during a silence. This process may have been
+//!    suspended, and then the messages that it reads first are old.
 //! 4. A new process has a new monotonic clock. The code that notices a new connection must call
 //!    [`Median::renew`]. Then the next message replaces what was known. The answer to this node's own greeting may come before
 //!    that connection, so it must be announced by [`Median::meet`].

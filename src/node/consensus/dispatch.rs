@@ -107,8 +107,8 @@ impl Consensus {
         }
         let mut is_in_doubt = false;
         let decision = Box::pin(self.dispatch(route, &key.key, &command, &mut is_in_doubt, deadline)).await?;
-        // The sender would take an obstacle for a proof that no attempt can still take effect.
-        if is_in_doubt && decision.result.outcome.is_err() {
+        // The sender would take an obstacle, or any answer of the ledger, for a proof that no attempt can still take effect.
+        if is_in_doubt && (decision.result.outcome.is_err() || route.keyspace.is_ledger()) {
             return Err(self.no_majority(route, Applied::Maybe));
         }
         Ok(decision)

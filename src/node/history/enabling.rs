@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
@@ -176,7 +177,7 @@ impl History {
         let Consensus { maps, links, .. } = &*self.consensus;
         let members = Vec::from_iter(map.layout.members.iter().map(|member| member.id));
         let silent = |node: NodeId| waiting(format!("{} does not answer", map.name_of(node)));
-        for node in members.iter().copied() {
+        let check = |node: NodeId| async move {
             let outdated = if node == maps.me {
                 maps.committer.with_copies(|copies| copies.outdated() > 0)
             } else {
@@ -186,7 +187,9 @@ impl History {
             if outdated {
                 return Err(waiting(format!("{} still hands on former partitions", map.name_of(node))));
             }
-        }
+            Ok(())
+        };
+        join_all(members.iter().copied().map(check)).await.into_iter().collect::<Result<(), _>>()?;
         if let Some(behind) = maps.tell_all(links, map, map.encode().into()).await.first() {
             return Err(silent(*behind));
         }

@@ -99,6 +99,7 @@ pub async fn bind(
         // A node that waits for its join asks for the map again and again.
         files::divide(files, map.layout.members.len() + map.plans.newcomers().count())
     };
+    let first_shares = shares();
     let interfaces = Interfaces {
         has_http_api: config.http.api,
         has_redis: config.redis.listen.is_some(),
@@ -108,7 +109,9 @@ pub async fn bind(
         let bound = env.network.listen(at).await;
         let bound = bound.map_err(|error| StartError::Port { field, at, error: error.to_string() })?;
         let shares = shares.clone();
-        let limit = move || interfaces.permits(shares(), port);
+        // The HTTP API keeps its first permits. If its port shrank, it could take the connections of the health checks.
+        let limit =
+            move || interfaces.permits(if port == Port::Http { first_shares } else { shares() }, port);
         Ok::<_, StartError>(BoundedListener::new(bound, port, limit, &metrics.process))
     };
     let for_clients = |port: BoundedListener| {
@@ -135,7 +138,7 @@ pub async fn bind(
         peer: listen("listen.peer", config.listen.peer, Port::Peer).await?,
         http: listen("listen.http", config.listen.http, Port::Http).await?,
         hosts: OwnHosts::new([config.own_names(), config.http.hosts.clone()].concat()),
-        api_permits: interfaces.api_permits(shares()),
+        api_permits: interfaces.api_permits(first_shares),
     })
 }
 

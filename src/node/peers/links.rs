@@ -528,10 +528,11 @@ impl Links {
     }
 
     async fn pause(&self, link: &PeerLink, usual: Duration) {
-        let mut waited = Duration::ZERO;
-        while waited.is_zero() || (link.is_suspected() && waited < self.vigil.stretch(usual)) {
+        let links =
+            || self.contacts.borrow().values().filter(|contact| **contact == Contact::Accepted).count();
+        tokio::time::sleep(usual).await;
+        while link.is_suspected() && !Vigil::calls_dead_peer(links(), || self.env.random()) {
             tokio::time::sleep(usual).await;
-            waited += usual;
         }
     }
 

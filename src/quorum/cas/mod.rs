@@ -52,7 +52,7 @@
 //! # Guests
 //!
 //! Any home replica coordinates the write of a quiet key, so that it is not forwarded. Far from the first home replica, it also keeps
-//! the keys that only it writes (`src/node/consensus/dispatch.rs`). Such a command is a *guest* there.
+//! the keys that only it writes (`src/node/consensus/guests.rs`). Such a command is a *guest* there.
 //!
 //! 20. **A coordinator that meets a rival or a hold *yields* its guests to the first home replica.** Otherwise it competes with a
 //!     coordinator that writes without a break, and is outbid until its deadline.

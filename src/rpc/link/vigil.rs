@@ -36,6 +36,13 @@ impl Vigil {
         usual * self.peers.load(Ordering::Relaxed).max(USUAL_PEERS) / USUAL_PEERS
     }
 
+    /// Whether a node with so many links tries to reach a dead peer after this pause. Together, the running nodes then call it as
+    /// often as [`USUAL_PEERS`] would, however few they are. A node that returns with an empty disk listens for them only briefly.
+    pub fn calls_dead_peer(links: usize, random: impl FnOnce() -> u64) -> bool {
+        let (links, usual) = (links as u64, u64::from(USUAL_PEERS));
+        links <= usual || random() % links < usual
+    }
+
     /// Has all connections checked now. The port for nodes does not know which of them belongs to a process that may be dead.
     pub fn hurry(&self) {
         *self.hurries_until.lock() = Some(Instant::now() + HURRY);
@@ -44,5 +51,19 @@ impl Vigil {
     pub(super) fn ping_after(&self) -> Duration {
         let hurries = self.hurries_until.lock().is_some_and(|until| Instant::now() < until);
         if hurries { PATIENCE.ping_after } else { self.stretch(PATIENCE.ping_after) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_peer_is_called_as_often_by_few_nodes_as_by_many() {
+        let callers = |nodes: usize| {
+            let calls = |node: &u64| Vigil::calls_dead_peer(nodes, || *node);
+            (0..nodes as u64).filter(calls).count()
+        };
+        assert_eq!([2, 8, 100, 1_000].map(callers), [2, 8, 8, 8]);
     }
 }
