@@ -149,6 +149,15 @@ impl Swim {
 
     /// Passes a timer to foca.
     pub fn timer(&mut self, timer: Timer<Identity>) {
+        // foca 2.0 would tell a suspect that it is dead although it has contradicted in time, and so make it take a new identity.
+        if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer
+            && self
+                .foca
+                .iter_members()
+                .any(|held| held.id() == member_id && held.incarnation() > *incarnation)
+        {
+            return;
+        }
         let handled = self.foca.handle_timer(timer, &mut self.runtime);
         self.note(handled);
     }

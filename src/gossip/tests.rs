@@ -416,6 +416,7 @@ fn a_node_that_was_silent_for_a_moment_is_not_declared_down() {
         sim.run(ms(5_000));
         assert!(sim.trace.contains("liveness: Suspect"), "seed {seed}: nobody was suspected");
         assert!(sim.never_down(), "seed {seed}\n{}", sim.trace);
+        assert_eq!(rejoins(&sim), 0, "seed {seed}");
     }
 }
 
