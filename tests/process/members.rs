@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use quoral::types::limits::SMALL_TREE_BYTES;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -192,6 +193,9 @@ fn one_node_grows_to_three_with_three_replicas() {
         let (output, _) = cli(&first, &["put", &format!("key-{number}"), &number.to_string()]);
         assert!(output.status.success(), "{}", said(&output));
     }
+    // Its partition is too large to be copied with the small ones.
+    let large = "v".repeat(2 * SMALL_TREE_BYTES);
+    json(&first, &["put", "large", &large]);
     for (name, id) in [("n2", "00000000000000a2"), ("n3", "00000000000000a3")] {
         let mut node = newcomer(&cluster, name, id);
         node.start();
@@ -209,6 +213,7 @@ fn one_node_grows_to_three_with_three_replicas() {
         let found = json(&cluster.clients(&[1, 2]), &["get", &format!("key-{number}")]);
         assert!(found.to_string().contains(&format!("\"{number}\"")), "{found}");
     }
+    assert!(json(&cluster.clients(&[1, 2]), &["get", "large"]).to_string().contains(&large));
 }
 
 /// A node that was stopped while others joined has never heard of them. It fetches the new map all the same.

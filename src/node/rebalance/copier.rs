@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
@@ -31,7 +32,7 @@ use crate::rpc::messages::owners::{AskCopies, BasedOn};
 use crate::telemetry::workers::{Work, WorkState};
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
-use crate::types::limits::SMALL_TREE_RECORDS;
+use crate::types::limits::{SMALL_TRANSFERS, SMALL_TREE_RECORDS};
 use crate::types::policy::Conflicts;
 use crate::types::time::{Mono, WallMs};
 
@@ -113,6 +114,7 @@ impl Copier {
                 agenda.step(clock.mono(), event, &mut effects);
             }
             self.parts.receiver.disk.note_waiting(agenda.waits_for_room());
+            let mut rings = Vec::new();
             for effect in effects.drain(..) {
                 match effect {
                     agenda::Effect::Begin(work, (tree, task)) => {
@@ -122,10 +124,12 @@ impl Copier {
                             (work, again.map(|task| (tree, task)))
                         });
                     }
-                    agenda::Effect::Ring(tree) => drop(committer.tell_copy(tree, Event::Alarm).await),
+                    agenda::Effect::Ring(tree) => rings.push(committer.tell_copy(tree, Event::Alarm)),
                     agenda::Effect::Arm(at) => alarm = Some(at),
                 }
             }
+            // Many alarms share a sync. The limit leaves room in the queue for the writes of clients.
+            stream::iter(rings).buffer_unordered(SMALL_TRANSFERS).count().await;
             self.show_left(agenda.left());
         }
     }

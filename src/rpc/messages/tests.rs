@@ -216,8 +216,11 @@ fn requests_about_trees_arrive() {
 #[test]
 fn requests_of_transfers_arrive() {
     let page = TransferPage { entries: vec![(b"k".to_vec(), "r".into())], last: b"l".to_vec(), more: true };
-    for (after, page) in [(vec![], TransferPage::default()), (b"a".to_vec(), page)] {
-        let request = TransferRecords { tree: TREE, after, records: 9, bytes: 5_000 };
+    let not_small = TransferPage { more: true, ..TransferPage::default() };
+    for (after, records, page) in
+        [(vec![], 9, TransferPage::default()), (b"a".to_vec(), 9, page), (vec![], 0, not_small)]
+    {
+        let request = TransferRecords { tree: TREE, after, records, bytes: 5_000 };
         assert_travels!(TransferRecords, request, Transferred { page, is_busy: true, pointer: None });
     }
 }

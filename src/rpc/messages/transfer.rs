@@ -48,9 +48,12 @@ impl TransferRecords {
 
 impl PeerRequest for TransferRecords {
     type Answer = Transferred;
-    type Context = ();
+    /// Whether the tree is wanted only if it is small.
+    type Context = bool;
 
-    fn context(&self) {}
+    fn context(&self) -> bool {
+        self.records == 0
+    }
 
     fn into_wire(self) -> proto::Operation {
         let wanted = proto::TransferRecords {
@@ -63,7 +66,7 @@ impl PeerRequest for TransferRecords {
         on_keyspace(self.tree.keyspace, operation::Kind::TransferRecords(wanted))
     }
 
-    fn write_answer((): (), answer: Transferred) -> answer::Kind {
+    fn write_answer(_: bool, answer: Transferred) -> answer::Kind {
         let TransferPage { entries, last, more } = answer.page;
         answer::Kind::Transferred(proto::Transferred {
             entries: entries_to_wire(entries),
@@ -75,14 +78,14 @@ impl PeerRequest for TransferRecords {
         })
     }
 
-    fn read_answer((): (), answer: answer::Kind) -> Option<Transferred> {
+    fn read_answer(only_if_small: bool, answer: answer::Kind) -> Option<Transferred> {
         let answer::Kind::Transferred(proto::Transferred { entries, last, more, busy, journal_end, .. }) =
             answer
         else {
             return None;
         };
         // Without a last key the next request would be the same again, forever.
-        let is_sound = !(last.is_empty() && (more || !entries.is_empty()));
+        let is_sound = !last.is_empty() || (entries.is_empty() && (only_if_small || !more));
         let page = TransferPage { entries: entries_of_wire(entries), last: last.to_vec(), more };
         is_sound.then_some(Transferred { page, is_busy: busy, pointer: super::feed::read(&journal_end).ok() })
     }
