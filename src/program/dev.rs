@@ -16,6 +16,7 @@
 
 mod dynamodb;
 mod redis;
+mod regions;
 mod running;
 mod secrets;
 mod site;
@@ -28,6 +29,7 @@ use clap::Args;
 
 use self::dynamodb::DynamodbArgs;
 use self::redis::RedisArgs;
+use self::regions::Regions;
 use self::running::{Running, clients, own_name, print_ready};
 use self::secrets::Secrets;
 use self::site::Site;
@@ -45,6 +47,7 @@ use crate::cli::signals::Signals;
   quoral dev --redis
   quoral dev --dynamodb
   quoral dev --sites 2
+  quoral dev --regions 12,70,60
 
 Node k has DIR/nK/quoral.toml, DIR/nK/data and DIR/nK/log, and the ports 7400
 (clients), 7401 (peers) and 7402 (HTTP) plus 10 (k - 1). While it runs, its
@@ -77,6 +80,11 @@ pub struct DevArgs {
     /// They are in DIR/eu, DIR/us and DIR/asia. Each has its own nodes and secrets, and takes the next ports.
     #[arg(long, value_parser = whole::<usize>(2..=3))]
     sites: Option<usize>,
+    /// Make three regions with these round trips in ms. [default: as DIR has it]
+    ///
+    /// The nodes get the zones a, b and c in turn, and delay the messages between zones. Clients are not delayed.
+    #[arg(long, value_name = "A-B,A-C,B-C", conflicts_with = "sites")]
+    regions: Option<Regions>,
     #[command(flatten)]
     redis: RedisArgs,
     #[command(flatten)]
@@ -95,6 +103,7 @@ impl DevArgs {
             base_port: self.base_port,
             partitions: self.partitions,
             secure: self.secure,
+            regions: self.regions,
             redis: self.redis,
             dynamodb: self.dynamodb,
         };
@@ -169,6 +178,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
     });
     let dynamodb = first.and_then(|node| node.dynamodb.listen);
     let dynamodb = dynamodb.map_or(String::new(), |at| dynamodb::instructions(at, site.is_secure));
+    let regions = site.regions.map(Regions::description).unwrap_or_default();
     let text = format!(
         "ready\n\n\
          {} in {}; Ctrl-C stops {}. In another shell:\n\
@@ -176,7 +186,7 @@ fn announce(site: &Site, left_out: &BTreeSet<usize>, secrets: Option<&Secrets>) 
          \x20 {me}{flag} put greeting hello\n\
          \x20 {me}{flag} get greeting\n\
          \x20 {me}{flag} status\n\
-         {others}{redis}{dynamodb}{page}",
+         {others}{regions}{redis}{dynamodb}{page}",
         columns::count(clients.len() as u64, "node", "nodes"),
         site.dir.display(),
         if clients.len() == 1 { "it" } else { "them" },

@@ -126,6 +126,20 @@ fn wait_gone(pids: &[Pid]) {
 }
 
 #[test]
+fn a_put_across_regions_takes_a_round_trip() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dev = Dev::start_with(&dir.path().join("cluster"), free_ports(30), &["--regions", "10,200,200"]);
+    // The third node needs the answer of another region. Without delays, the fastest of these puts would take far less.
+    for _ in 0..2 {
+        let (output, took) = cli(&dev.endpoints()[2..], &["put", "k", "far"]);
+        assert!(output.status.success(), "{}", said(&output));
+        assert!(took >= Duration::from_millis(200), "{took:?}");
+    }
+    assert_eq!(get(&dev, "k"), "far");
+    dev.stop();
+}
+
+#[test]
 #[ignore = "CI runs it: ./check tests"]
 fn dev_goes_on_with_its_data_and_stops_cleanly() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 64] = {
+const KEYS: [Key; 65] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -100,6 +100,15 @@ const KEYS: [Key; 64] = {
         key("listen", "advertise_peer", "host:port at which other nodes reach this one", |c| {
             quote(c.listen.advertised_peer())
         }),
+        key(
+            "listen",
+            "peer_delays",
+            "only for trials: round trips of up to 1s to add for some peers, each as IP:PORT=12ms or IP=12ms; give both nodes the same time, as `quoral dev --regions` does",
+            |c| {
+                toml::Value::from(Vec::from_iter(c.listen.peer_delays.iter().map(ToString::to_string)))
+                    .to_string()
+            },
+        ),
         key("http", "api", "whether listen.http also serves the HTTP API for keys, below /v1", |c| {
             c.http.api.to_string()
         }),

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::net::delay::PeerDelay;
 use crate::security::login::Mode;
 use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
@@ -136,6 +137,8 @@ pub struct ListenConfig {
     /// The `host:port` at which other nodes reach this one. If not set, it is the address on which the node
     /// listens.
     pub advertise_peer: Option<String>,
+    /// The peers that seem far away. It is empty except in trials and tests.
+    pub peer_delays: Vec<PeerDelay>,
 }
 
 impl Config {

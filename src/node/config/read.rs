@@ -19,6 +19,7 @@ use super::parts::{
 };
 use super::values::{Source, Values};
 use super::{memory, security};
+use crate::net::delay::PeerDelay;
 use crate::storage::disk::EngineKind;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
@@ -181,7 +182,15 @@ fn read_listen(values: &mut Values) -> Option<ListenConfig> {
     let http = address("listen.http", LISTEN_HTTP);
     let advertise_client = values.parsed("listen.advertise_client", host_port);
     let advertise_peer = values.parsed("listen.advertise_peer", host_port);
-    let listen = ListenConfig { client: client?, peer: peer?, http: http?, advertise_client, advertise_peer };
+    let peer_delays = values.texts("listen.peer_delays", PeerDelay::from_str);
+    let listen = ListenConfig {
+        client: client?,
+        peer: peer?,
+        http: http?,
+        advertise_client,
+        advertise_peer,
+        peer_delays,
+    };
     for (key, at, advertised) in [
         ("listen.advertise_client", listen.client, &listen.advertise_client),
         ("listen.advertise_peer", listen.peer, &listen.advertise_peer),

@@ -21,6 +21,7 @@ use super::datadir::{DataDirError, LevelMark};
 use super::files::raise_limit;
 use super::progress::Progress;
 pub use crate::clock::{Clock, SystemClock};
+use crate::net::delay::{DelayedNetwork, PeerDelay};
 use crate::net::tls::Tls;
 use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
@@ -202,6 +203,11 @@ impl Env {
     /// The same surroundings with another clock.
     pub fn with_clock(self, clock: Arc<dyn Clock>) -> Env {
         Env { clock, ..self }
+    }
+
+    /// The same surroundings, in which these peers seem far away.
+    pub fn with_delays(self, delays: &[PeerDelay]) -> Env {
+        Env { network: Arc::new(DelayedNetwork { direct: self.network, delays: delays.into() }), ..self }
     }
 
     /// The same surroundings, in which all that goes to other nodes is encrypted.

@@ -46,9 +46,15 @@ pub fn check_files(config: &Config) -> Result<Option<Invalid>, Invalid> {
     if matches!(flaw, Flaw::NotAdvertised(_)) { Ok(Some(invalid)) } else { Err(invalid) }
 }
 
-/// The surroundings of the operating system, with the audit log and the keys of this configuration.
+/// The surroundings of the operating system, with the delays, the audit log and the keys of this configuration.
 pub fn surroundings(config: &Config) -> Result<Env, StartError> {
     let mut env = Env::system();
+    if !config.listen.peer_delays.is_empty() {
+        tracing::warn!(
+            "listen.peer_delays is set, so this node slows down its messages with some peers on purpose"
+        );
+        env = env.with_delays(&config.listen.peer_delays);
+    }
     let unusable = |problem: String| StartError::Security(Invalid::new("security.audit_file", problem));
     let output: Box<dyn Write + Send> = match config.security.audit_file.clone().map(AuditFile) {
         Some(file) => {

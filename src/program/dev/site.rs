@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::dynamodb::DynamodbArgs;
 use super::redis::RedisArgs;
+use super::regions::{Regions, ZONES};
 use super::secrets::KEY_FROM_NODE;
 use crate::cli::outfile;
 use crate::cli::output::CliError;
@@ -33,6 +34,7 @@ pub(super) struct Wanted {
     pub partitions: Option<u32>,
     /// `false` leaves a secure cluster as it is.
     pub secure: bool,
+    pub regions: Option<Regions>,
     pub redis: RedisArgs,
     pub dynamodb: DynamodbArgs,
 }
@@ -43,6 +45,7 @@ pub(super) struct Site {
     pub nodes: Vec<SiteNode>,
     /// Whether the nodes use the key in the directory's own folder of secrets.
     pub is_secure: bool,
+    pub regions: Option<Regions>,
     /// The lock file. The lock is released when this field is dropped.
     _lock: File,
 }
@@ -110,6 +113,8 @@ impl Site {
                 dir.display()
             )));
         }
+        let regions = if known.is_some() { Regions::recorded_in(&first) } else { wanted.regions };
+        check_regions(dir, regions, wanted)?;
         let (nodes, partitions) = match known {
             Some(config) => {
                 check_same(dir, &config, wanted)?;
@@ -120,13 +125,13 @@ impl Site {
                 (new_nodes(wanted)?, partitions)
             }
         };
-        let mut site = Site { dir: dir.to_path_buf(), nodes: Vec::new(), is_secure, _lock: lock };
+        let mut site = Site { dir: dir.to_path_buf(), nodes: Vec::new(), is_secure, regions, _lock: lock };
         for number in 1..=nodes.len() {
             let file = config_file(dir, number);
             let (config, missing) = if file.exists() {
                 (load(&file)?, None)
             } else {
-                let mut text = config_text(&nodes, number, partitions)?;
+                let mut text = config_text(&nodes, number, partitions, regions)?;
                 if is_secure {
                     text += &format!("\n[security]\nkey_file = \"{KEY_FROM_NODE}\"\n");
                 }
@@ -298,6 +303,16 @@ fn check_same(dir: &Path, config: &Config, wanted: &Wanted) -> Result<(), CliErr
     Ok(())
 }
 
+/// Refuses other regions than the cluster has, because the configurations of its nodes are never changed.
+fn check_regions(dir: &Path, has: Option<Regions>, wanted: &Wanted) -> Result<(), CliError> {
+    let Some(asked) = wanted.regions.filter(|asked| Some(*asked) != has) else { return Ok(()) };
+    let has = has.map_or_else(|| "no regions".to_owned(), |has| has.to_string());
+    Err(CliError::usage(format!(
+        "--regions: is {asked}, but {} holds a cluster with {has}; leave --regions out, or use another --dir",
+        dir.display()
+    )))
+}
+
 fn new_nodes(wanted: &Wanted) -> Result<Vec<BootstrapNode>, CliError> {
     let count = wanted.nodes.unwrap_or(NODES);
     let base = wanted.base_port.unwrap_or(BASE_PORT);
@@ -307,18 +322,30 @@ fn new_nodes(wanted: &Wanted) -> Result<Vec<BootstrapNode>, CliError> {
             format!("--base-port: is {base}, so {count} nodes would need ports up to {last}, over 65535");
         return Err(CliError::usage(text));
     }
+    let zones: &[&str] = if wanted.regions.is_some() { &ZONES } else { &["default"] };
+    if usize::from(count) < zones.len() {
+        return Err(CliError::usage(format!(
+            "--nodes: is {count}, but --regions needs at least {}",
+            zones.len()
+        )));
+    }
     let node = |number: u16| BootstrapNode {
         id: NodeId(rand::random()),
         name: format!("n{number}"),
         address: format!("127.0.0.1:{}", base + PORTS_APART * (number - 1) + 1),
-        zone: "default".into(),
+        zone: zones[usize::from(number - 1) % zones.len()].into(),
         weight: 1,
     };
     Ok((1..=count).map(node).collect())
 }
 
 /// The configuration of node `number`. The ports of the node follow from its address in the list of nodes.
-fn config_text(nodes: &[BootstrapNode], number: usize, partitions: u32) -> Result<String, CliError> {
+fn config_text(
+    nodes: &[BootstrapNode],
+    number: usize,
+    partitions: u32,
+    regions: Option<Regions>,
+) -> Result<String, CliError> {
     let own = &nodes[number - 1];
     let peer: SocketAddr = own.address.parse().map_err(|_| {
         CliError::error(format!(
@@ -328,10 +355,11 @@ fn config_text(nodes: &[BootstrapNode], number: usize, partitions: u32) -> Resul
     })?;
     let at = |port: u16| SocketAddr::new(peer.ip(), port);
     let quoted = |text: &str| toml::Value::from(text).to_string();
+    let delays = regions.map(|regions| regions.listen_lines(own, nodes)).unwrap_or_default();
     let mut text = format!(
         "# Written by `quoral dev`, which does not change it again.\n\
          [node]\nid = \"{}\"\nname = {}\nzone = {}\ndata_dir = \"data\"\n\n\
-         [listen]\nclient = \"{}\"\npeer = \"{peer}\"\nhttp = \"{}\"\n\n\
+         [listen]\nclient = \"{}\"\npeer = \"{peer}\"\nhttp = \"{}\"\n{delays}\n\
          [http]\napi = true\n\n\
          [bootstrap]\npartitions = {partitions}\nnodes = [\n",
         own.id,
@@ -365,6 +393,7 @@ mod tests {
             base_port,
             partitions,
             secure: false,
+            regions: None,
             redis: RedisArgs::default(),
             dynamodb: DynamodbArgs::default(),
         }
@@ -408,6 +437,33 @@ mod tests {
             let text = error(Site::open(dir.path(), &asked)).message;
             assert!(parts.iter().all(|part| text.contains(part)), "{text}");
         }
+    }
+
+    #[test]
+    fn each_node_delays_the_peers_of_other_regions_and_the_directory_remembers_them() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let across =
+            |nodes, regions: &str| Wanted { regions: regions.parse().ok(), ..wanted(nodes, None, None) };
+        assert!(error(Site::open(dir.path(), &across(Some(2), "12,70,60"))).message.contains("at least 3"));
+        drop(made(dir.path(), &across(Some(4), "12,70,60")));
+
+        // Only these two configurations have the round trip between b and c.
+        for number in [2, 3] {
+            std::fs::remove_file(config_file(dir.path(), number)).expect("removed");
+        }
+        drop(made(dir.path(), &wanted(None, None, None)));
+        let place = |number| {
+            let config = load(&config_file(dir.path(), number)).expect("loads");
+            let delays: Vec<String> = config.listen.peer_delays.iter().map(ToString::to_string).collect();
+            format!("{}: {}", config.node.zone, delays.join(" ").replace("127.0.0.1:", ""))
+        };
+        assert_eq!(place(2), "b: 7401=12ms 7421=60ms 7431=12ms");
+        assert_eq!(place(3), "c: 7401=70ms 7411=60ms 7431=70ms");
+        assert_eq!(place(4), "a: 7411=12ms 7421=70ms");
+
+        drop(made(dir.path(), &across(None, "12,70,60")));
+        let text = error(Site::open(dir.path(), &across(None, "80,220,150"))).message;
+        assert!(text.contains("is 80,220,150") && text.contains("with 12,70,60"), "{text}");
     }
 
     #[test]

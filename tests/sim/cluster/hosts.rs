@@ -177,6 +177,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             http: any(7402),
             advertise_client: Some(format!("{}:7400", name(index))),
             advertise_peer: Some(format!("{}:7401", name(index))),
+            peer_delays: Vec::new(),
         },
         bootstrap: BootstrapConfig {
             cluster: if site == 0 { "simulated".into() } else { format!("simulated-{site}") },
