@@ -159,6 +159,7 @@ fn main() -> std::io::Result<()> {
             workload: workload.into(),
             version: "no server".into(),
             engine: "lsm".into(),
+            regions: None,
             nemeses: vec!["partition".into(), "kill".into(), "pause".into()],
             seed: 7 + i as u64,
             nodes: ["n1", "n2", "n3", "n4", "n5"].map(String::from).to_vec(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use quoral_jepsen::checker::{Valid, canary};
-use quoral_jepsen::cluster::{Engine, Isolation};
+use quoral_jepsen::cluster::{Engine, Isolation, Regions};
 use quoral_jepsen::history::History;
 use quoral_jepsen::runner::{self, Finished, Plan, Requirements};
 use quoral_jepsen::{nemesis, network, report, schedule, serve, workload};
@@ -20,6 +20,7 @@ use quoral_jepsen::{nemesis, network, report, schedule, serve, workload};
 
 Examples:
   quoral-jepsen test --workload register --nemesis partition,kill --time 60
+  quoral-jepsen test --workload cas --nemesis region,kill --regions 12,70,60
   quoral-jepsen test-all --time 30
   quoral-jepsen test-all --short
   quoral-jepsen serve"
@@ -69,6 +70,9 @@ struct Common {
     /// How many of the nodes found the cluster. The others join before the clients begin. [default: all]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     founders: Option<u64>,
+    /// Put the nodes into the zones a, b and c in turn, with these round trips in milliseconds.
+    #[arg(long, value_name = "A-B,A-C,B-C", conflicts_with = "old_binary")]
+    regions: Option<Regions>,
     /// The `runtime.threads` of each node. A node has one shard for each thread, up to four. [default: the number of cores]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=64))]
     threads: Option<u64>,
@@ -107,7 +111,7 @@ struct TestArgs {
     #[arg(long, default_value = "register")]
     workload: String,
     /// The nemeses, separated by commas; `none` for a run without faults. `list` shows their names, and
-    /// `all` takes each of them that suits the engine, in an order that the seed decides.
+    /// `all` takes each of them that suits the engine and the regions, in an order that the seed decides.
     #[arg(long, value_delimiter = ',', default_value = "kill,partition")]
     nemesis: Vec<String>,
     #[command(flatten)]
@@ -127,7 +131,8 @@ struct AllArgs {
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
                          kill,partition,pause;partition,clock,kill;wipe,clock,members;\
                          members;addresses;members,partition,kill;\
-                         wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill"
+                         wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill;\
+                         region;region,kill,clock"
     )]
     nemeses: Vec<String>,
     /// Make ten runs of 30 seconds or less that work on any machine, as `./check` does. A nemesis that this machine
@@ -245,7 +250,7 @@ async fn one(
         .ok_or_else(|| format!("--workload: {workload:?} is unknown; `list` shows all workloads"))?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seed = common.seed.unwrap_or_else(|| now.map_or(0, |now| now.as_secs()));
-    let nemeses = if nemeses == ["all"] { all_nemeses(seed, common.engine) } else { nemeses };
+    let nemeses = if nemeses == ["all"] { all_nemeses(seed, common) } else { nemeses };
     let nemeses: Vec<String> =
         nemeses.into_iter().filter(|name| name != "none" && !name.is_empty()).collect();
     if let Some(unknown) = nemeses.iter().find(|name| nemesis::by_name(name).is_none()) {
@@ -265,13 +270,14 @@ async fn one(
     let old_binary = common.old_binary.as_ref().map(found_old).transpose()?;
     let old = old_binary.as_ref().map(|path| format!(" --old-binary {}", path.display())).unwrap_or_default();
     let threads = common.threads.map(|threads| format!(" --threads {threads}")).unwrap_or_default();
+    let regions = common.regions.map(|regions| format!(" --regions {regions}")).unwrap_or_default();
     let engine = common.engine.name();
     let command = format!(
         "cargo run -p quoral-jepsen -- test --workload {workload} --nemesis {listed} --time {} --nodes {} \
-         --founders {founders} --clients {} --rate {} --timeout-ms {} --engine {engine} --seed {seed}{secure}{old}{threads}",
+         --founders {founders} --clients {} --rate {} --timeout-ms {} --engine {engine} --seed {seed}{secure}{old}{threads}{regions}",
         common.time, common.nodes, common.clients, common.rate, common.timeout_ms
     );
-    eprintln!("== {workload} against {listed} on {engine}, {} s, seed {seed}{secure}", common.time);
+    eprintln!("== {workload} against {listed} on {engine}, {} s, seed {seed}{secure}{regions}", common.time);
     let plan = Plan {
         binary: binary(common.binary.as_deref())?,
         old_binary,
@@ -281,6 +287,7 @@ async fn one(
         time,
         nodes: usize::try_from(common.nodes).unwrap_or(5),
         founders: usize::try_from(founders).unwrap_or(1),
+        regions: common.regions,
         threads: common.threads,
         clients: common.clients,
         rate: common.rate,
@@ -295,11 +302,17 @@ async fn one(
     Ok(done)
 }
 
-/// The names of all nemeses that suit an engine, in an order that the seed decides.
-fn all_nemeses(seed: u64, engine: Engine) -> Vec<String> {
+/// The names of all nemeses that suit the engine and the regions, in an order that the seed decides.
+fn all_nemeses(seed: u64, common: &Common) -> Vec<String> {
     let mut names = nemesis::shuffled(seed);
-    names.retain(|name| nemesis::by_name(name).is_some_and(|nemesis| nemesis.suits_engine(engine).is_ok()));
     names
+        .retain(|name| nemesis::by_name(name).is_some_and(|nemesis| suits_cluster(&nemesis, common).is_ok()));
+    names
+}
+
+/// Checks whether a nemesis suits the engine and the regions.
+fn suits_cluster(nemesis: &nemesis::Nemesis, common: &Common) -> Result<(), String> {
+    nemesis.suits_engine(common.engine).and(nemesis.suits_regions(common.regions))
 }
 
 async fn all(args: AllArgs) -> Result<Valid, String> {
@@ -318,7 +331,7 @@ async fn all(args: AllArgs) -> Result<Valid, String> {
     let mut table = Table::default();
     for workload in &workloads {
         for group in &groups {
-            if let Some(why) = misfit(workload, args.common.engine, group) {
+            if let Some(why) = misfit(workload, &args.common, group) {
                 table.lines.push(format!("{workload:16} {:40} left out: {why}", group.join(",")));
                 continue;
             }
@@ -329,11 +342,11 @@ async fn all(args: AllArgs) -> Result<Valid, String> {
     Ok(table.show())
 }
 
-/// Why one of these nemeses does not suit a workload or an engine, if that is so.
-fn misfit(workload: &str, engine: Engine, nemeses: &[String]) -> Option<String> {
+/// Why one of these nemeses does not suit a workload or the cluster, if that is so.
+fn misfit(workload: &str, common: &Common, nemeses: &[String]) -> Option<String> {
     let settings = workload::by_name(workload)?.settings();
     let mut nemeses = nemeses.iter().filter_map(|name| nemesis::by_name(name));
-    nemeses.find_map(|nemesis| nemesis.suits(&settings).and(nemesis.suits_engine(engine)).err())
+    nemeses.find_map(|nemesis| nemesis.suits(&settings).and(suits_cluster(&nemesis, common)).err())
 }
 
 /// Makes the runs of `--short`. Each run has another seed, counted up from the given one.
@@ -402,6 +415,7 @@ async fn analyze(name: &str, file: &Path) -> Result<Valid, String> {
         workload: name.into(),
         version: String::new(),
         engine: String::new(),
+        regions: None,
         nemeses: Vec::new(),
         seed: 0,
         nodes: Vec::new(),
@@ -471,6 +485,17 @@ mod tests {
             let without = needs.filter(|needs| nemesis::Needs { spares: false, ..*needs } == nothing).count();
             assert!(without > 0, "{name} has a nemesis that needs nothing of the machine");
         }
+    }
+
+    #[test]
+    fn all_nemeses_take_a_region_away_only_if_there_are_regions() {
+        let has_region = |options: &[&str]| {
+            let line = ["quoral-jepsen", "test"].iter().chain(options);
+            let Verb::Test(args) = Cli::parse_from(line).verb else { panic!("another verb") };
+            all_nemeses(1, &args.common).contains(&"region".to_owned())
+        };
+        assert!(has_region(&["--regions", "12,70,60"]));
+        assert!(!has_region(&[]));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::audit::Audit;
 use crate::checker::{Anomaly, Availability, Undisturbed, Valid, Verdict, Writable, reports};
 use crate::client::servers::Servers;
 use crate::client::{Answer, Client, Params};
-use crate::cluster::{Cluster, Disk, Engine, Fs, Isolation, Options};
+use crate::cluster::{Cluster, Disk, Engine, Fs, Isolation, Options, Regions};
 use crate::edn::Edn;
 use crate::nemesis::{self, Needs, Nemesis};
 use crate::probes::{self, Reads};
@@ -60,6 +60,8 @@ pub struct Plan {
     pub nodes: usize,
     /// How many of the nodes are on the bootstrap list. The others join before the clients begin.
     pub founders: usize,
+    /// The round trips between three zones, if the cluster has regions.
+    pub regions: Option<Regions>,
     /// The `runtime.threads` of each node; `None` for its default.
     pub threads: Option<u64>,
     /// The number of clients.
@@ -117,8 +119,8 @@ pub struct Finished {
 ///
 /// # Errors
 ///
-/// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload or
-/// the engine, which is checked before anything is started, or the cluster does not start.
+/// The run could not be made: the time is too short for the nemeses or one of them does not suit the workload,
+/// the engine or the regions, which is checked before anything is started, or the cluster does not start.
 pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, String> {
     schedule::turns(plan.seed, plan.nemeses.len(), plan.time)?;
     let settings = workload.settings();
@@ -129,6 +131,7 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
     for nemesis in &nemeses {
         nemesis.suits(&settings)?;
         nemesis.suits_engine(plan.engine)?;
+        nemesis.suits_regions(plan.regions)?;
     }
     let mut version = version_of(&plan.binary).await?;
     if let Some(old) = &plan.old_binary {
@@ -167,6 +170,7 @@ pub async fn run(workload: Arc<dyn Workload>, plan: &Plan) -> Result<Finished, S
         workload: settings.name.to_owned(),
         version,
         engine: plan.engine.name().to_owned(),
+        regions: plan.regions.map(|regions| regions.description(&names)),
         nemeses: requested,
         seed: plan.seed,
         nodes: names,
@@ -273,6 +277,7 @@ fn options(settings: &Settings, nemeses: &[Nemesis], plan: &Plan, dir: PathBuf) 
         engine: plan.engine,
         clocks: needs.clocks || settings.wants_clocks,
         taps: needs.taps,
+        regions: plan.regions,
         secure: plan.secure || needs.key,
         redis: settings.redis.then_some(KEYSPACE),
         dynamodb: settings.has_table(),

@@ -9,7 +9,7 @@ use quoral_client::proto::{self, change_nodes_request::Change};
 use tokio::time::{Instant, sleep};
 
 use super::node::Origin;
-use super::{Cluster, Isolation, ports};
+use super::{Cluster, Isolation, Node, ports};
 use crate::system::Error;
 use crate::system::command::blocking;
 
@@ -196,9 +196,22 @@ impl Cluster {
         };
         own.configure(
             &bootstrap,
+            &self.peer_delays(node),
             self.options.engine,
             &(security + &redis + &dynamodb + &self.options.config),
         )
+    }
+
+    /// The value of `listen.peer_delays` for a node. It is empty without regions.
+    fn peer_delays(&self, node: usize) -> Vec<String> {
+        let Some(regions) = self.options.regions else { return Vec::new() };
+        let address = |peer: &Node| match self.options.isolation {
+            // Without a port, the delay also holds after the peer has moved to another one.
+            Isolation::Namespaces => peer.peer.ip().to_string(),
+            Isolation::Loopback => peer.peer.to_string(),
+        };
+        let addresses: Vec<String> = self.nodes.iter().map(address).collect();
+        regions.peer_delays(node, &addresses)
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.
@@ -206,7 +219,8 @@ impl Cluster {
         let line = |(at, first): (usize, &SocketAddr)| {
             let node = &self.nodes[at];
             let address = if node.origin == Origin::Listed { node.peer } else { *first };
-            format!("  {{ id = \"{}\", name = \"{}\", address = \"{address}\" }},\n", node.id, node.name)
+            let Node { id, name, zone, .. } = node;
+            format!("  {{ id = \"{id}\", name = \"{name}\", address = \"{address}\", zone = \"{zone}\" }},\n")
         };
         let lines: String = self.listed.iter().enumerate().map(line).collect();
         format!("partitions = {}\nnodes = [\n{lines}]\n", self.options.partitions)

@@ -33,6 +33,7 @@ mod options;
 pub mod output;
 pub mod ports;
 mod procedures;
+pub mod regions;
 mod rotation;
 mod secrets;
 mod setup;
@@ -46,6 +47,7 @@ pub use disk::Fs;
 pub use node::Node;
 pub use options::{Disk, Engine, Isolation, Options};
 pub use output::Output;
+pub use regions::Regions;
 pub use secrets::Secrets;
 
 use crate::client::Targets;

@@ -46,6 +46,8 @@ pub struct Node {
     pub name: String,
     /// The id of the first node on this machine: 16 hex digits.
     pub id: String,
+    /// The zone of this machine.
+    pub zone: &'static str,
     /// How the node that runs here now became a member of the cluster.
     pub origin: Origin,
     /// Whether an operator wants the node to leave the cluster. Then it may end by itself.
@@ -89,6 +91,7 @@ impl Node {
         Node {
             name,
             id,
+            zone: "default",
             origin: Origin::Listed,
             leaves: false,
             dir,
@@ -141,14 +144,20 @@ impl Node {
     }
 
     /// Writes the configuration file. `bootstrap` is the content of the section `[bootstrap]`, and `more` is
-    /// added at the end. The storage engine's log is compacted early, when it is still small, so that this
+    /// added at the end. `delays` is the value of `listen.peer_delays`. The storage engine's log is compacted early, when it is still small, so that this
     /// also happens during faults.
     ///
     /// # Errors
     ///
     /// The file can't be written.
-    pub fn configure(&self, bootstrap: &str, engine: Engine, more: &str) -> Result<(), Error> {
-        let Node { name, client, peer, http, .. } = self;
+    pub fn configure(
+        &self,
+        bootstrap: &str,
+        delays: &[String],
+        engine: Engine,
+        more: &str,
+    ) -> Result<(), Error> {
+        let Node { name, zone, client, peer, http, .. } = self;
         let id = match self.origin {
             Origin::Listed => format!("id = \"{}\"\n", self.id),
             Origin::Joined => String::new(),
@@ -156,10 +165,12 @@ impl Node {
         let data = self.data();
         let data = data.strip_prefix(&self.dir).unwrap_or(&data).display();
         let engine = engine.name();
+        // Older releases refuse this key, even with an empty list.
+        let delays = if delays.is_empty() { String::new() } else { format!("peer_delays = {delays:?}\n") };
         let (more, storage) = more.split_once("[storage]\n").unwrap_or((more, ""));
         let text = format!(
-            "[node]\n{id}name = \"{name}\"\ndata_dir = \"{data}\"\n\n[listen]\nclient = \"{client}\"\n\
-             peer = \"{peer}\"\nhttp = \"{http}\"\n\n[bootstrap]\n{bootstrap}\n\
+            "[node]\n{id}name = \"{name}\"\nzone = \"{zone}\"\ndata_dir = \"{data}\"\n\n[listen]\nclient = \"{client}\"\n\
+             peer = \"{peer}\"\nhttp = \"{http}\"\n{delays}\n[bootstrap]\n{bootstrap}\n\
              [storage]\nengine = \"{engine}\"\ncompact_bytes = 1048576\n{storage}\n{more}"
         );
         std::fs::write(self.config(), text).map_err(|error| Error::io("a configuration", error))

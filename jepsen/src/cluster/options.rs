@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use super::disk::Fs;
+use super::regions::Regions;
 use crate::network;
 use crate::network::rules::Rules;
 use crate::system::command::run_blocking;
@@ -41,6 +42,8 @@ pub struct Options {
     /// Whether the nodes' network cables can delay and duplicate packets. That makes every packet a little
     /// slower.
     pub taps: bool,
+    /// The round trips between the nodes' zones. `None` puts all nodes into one zone, without delays.
+    pub regions: Option<Regions>,
     /// Whether the nodes have a cluster key, and require TLS and logins.
     pub secure: bool,
     /// The keyspace that the nodes serve to Redis clients, if any.
@@ -75,6 +78,7 @@ impl Options {
             clocks: false,
             skew_ms: 0,
             taps: false,
+            regions: None,
             secure: false,
             redis: None,
             dynamodb: false,

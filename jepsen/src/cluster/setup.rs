@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::disk::Loop;
 use super::membership::{Follower, Membership};
 use super::operator::Operator;
+use super::regions::zone_of;
 use super::secrets::{self, Secrets};
 use super::{Cluster, Disk, Isolation, Node, Options, READY_WITHIN, clock, ledger, ports};
 use crate::client::Targets;
@@ -157,7 +158,11 @@ fn node(options: &Options, at: usize, net: u8) -> Result<Node, Error> {
     std::fs::create_dir_all(&dir).map_err(|error| Error::io("a node's directory", error))?;
     let ip = network::address(net, k);
     let ports = [7400, 7401, 7402, 7403].map(|port| SocketAddr::new(IpAddr::V4(ip), port));
-    Ok(Node::new(name, format!("{:016x}", 0xa0 + u64::from(k)), dir, ports))
+    let mut node = Node::new(name, format!("{:016x}", 0xa0 + u64::from(k)), dir, ports);
+    if options.regions.is_some() {
+        node.zone = zone_of(at);
+    }
+    Ok(node)
 }
 
 fn with_machine(node: &mut Node) -> Result<Machine, Error> {

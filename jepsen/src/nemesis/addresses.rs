@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 
 use super::fault::{Act, Fault, Needs};
 use super::victims::{choose, names, no_node};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Isolation};
 use crate::edn::Edn;
 
 /// How often all nodes get new addresses at the same time, and not just one.
@@ -23,6 +23,15 @@ impl Fault for Addresses {
 
     fn needs(&self) -> Needs {
         Needs { spares: true, ..Needs::default() }
+    }
+
+    fn probe(&self, cluster: &Cluster) -> Result<(), String> {
+        let options = cluster.options();
+        // On loopback only the port tells the nodes apart, so the others would not delay a node that has moved.
+        if options.regions.is_some() && options.isolation == Isolation::Loopback {
+            return Err("across regions it needs nodes in namespaces, and so root".into());
+        }
+        self.needs().met_by(cluster)
     }
 
     fn reads_go_on(&self) -> bool {

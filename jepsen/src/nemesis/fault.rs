@@ -101,6 +101,8 @@ pub struct Needs {
     pub key: bool,
     /// A scrub that runs all the time, and a small cache.
     pub scrub: bool,
+    /// Nodes in three regions.
+    pub regions: bool,
 }
 
 impl Needs {
@@ -117,10 +119,11 @@ impl Needs {
             founder: self.founder || other.founder,
             key: self.key || other.key,
             scrub: self.scrub || other.scrub,
+            regions: self.regions || other.regions,
         }
     }
 
-    fn met_by(self, cluster: &Cluster) -> Result<(), String> {
+    pub(super) fn met_by(self, cluster: &Cluster) -> Result<(), String> {
         let options = cluster.options();
         let missing = if self.root && options.isolation == Isolation::Loopback {
             "needs nodes in namespaces, and so root"
@@ -138,6 +141,8 @@ impl Needs {
             "needs a cluster with a key"
         } else if self.scrub && !options.config.contains("scrub_interval_ms") {
             "needs a scrub that runs all the time"
+        } else if self.regions && options.regions.is_none() {
+            "needs a cluster with regions"
         } else {
             return Ok(());
         };

@@ -29,13 +29,14 @@ pub mod network;
 pub mod partition;
 pub mod procedures;
 pub mod process;
+pub mod region;
 mod victims;
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::cluster::{Cluster, Engine};
+use crate::cluster::{Cluster, Engine, Regions};
 use crate::edn::Edn;
 use crate::system::Error;
 use crate::workload::Settings;
@@ -100,6 +101,18 @@ impl Nemesis {
         Ok(())
     }
 
+    /// Checks whether a run has the regions that this nemesis needs.
+    ///
+    /// # Errors
+    ///
+    /// It needs regions, and there are none.
+    pub fn suits_regions(&self, regions: Option<Regions>) -> Result<(), String> {
+        if self.needs().regions && regions.is_none() {
+            return Err(format!("{} needs --regions, such as --regions 12,70,60", self.name()));
+        }
+        Ok(())
+    }
+
     /// Whether `status` can be compared with requests while this nemesis is active.
     #[must_use]
     pub fn is_steady(&self) -> bool {
@@ -160,7 +173,7 @@ impl Nemesis {
 const FORGETFUL: [&str; 6] = ["members", "wipe", "damage", "flip", "replicas", "kill-when-ready"];
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 32] = [
+pub const NAMES: [&str; 33] = [
     "kill",
     "pause",
     "restart",
@@ -193,6 +206,7 @@ pub const NAMES: [&str; 32] = [
     "replicas",
     "kill-when-ready",
     "key",
+    "region",
 ];
 
 /// All names. Only neighbours in the list act together, so each seed gives other pairs.
@@ -239,6 +253,7 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "replicas" => Nemesis::new(procedures::Replicas::default()),
         "kill-when-ready" => Nemesis::new(procedures::KillWhenReady::default()),
         "key" => Nemesis::new(key::Key),
+        "region" => Nemesis::new(region::Region::default()),
         _ => return None,
     })
 }

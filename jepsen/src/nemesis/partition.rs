@@ -150,12 +150,12 @@ fn ring(order: &[usize]) -> Vec<Pair> {
 }
 
 /// Each node of `from` with each node of `to`.
-fn cross(from: &[usize], to: &[usize]) -> Vec<Pair> {
+pub(super) fn cross(from: &[usize], to: &[usize]) -> Vec<Pair> {
     from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))).collect()
 }
 
 /// The pairs, and the same pairs in the other direction.
-fn both_ways(mut pairs: Vec<Pair>) -> Vec<Pair> {
+pub(super) fn both_ways(mut pairs: Vec<Pair>) -> Vec<Pair> {
     let back: Vec<Pair> = pairs.iter().map(|(from, to)| (*to, *from)).collect();
     pairs.extend(back);
     pairs

@@ -13,6 +13,8 @@ pub struct Test {
     pub version: String,
     /// The name of the storage engine. Empty if only a history is known.
     pub engine: String,
+    /// The nodes of each region and the round trips, as text, if the cluster had regions.
+    pub regions: Option<String>,
     /// The names of the nemeses, in the given order.
     pub nemeses: Vec<String>,
     /// The seed for all random choices.

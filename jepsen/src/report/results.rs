@@ -70,6 +70,7 @@ pub fn test_edn(test: &Test, when: &str) -> String {
         ("start-time", Edn::Str(when.into())),
         ("version", Edn::Str(test.version.clone())),
         ("engine", Edn::Str(test.engine.clone())),
+        ("regions", test.regions.clone().map_or(Edn::Nil, Edn::Str)),
         ("nemeses", strings(&test.nemeses)),
         ("seed", number(test.seed)),
         ("nodes", strings(&test.nodes)),

@@ -43,6 +43,7 @@ fn test() -> Test {
         workload: "register".into(),
         version: "quoral 1.2.3".into(),
         engine: "sled".into(),
+        regions: Some("a (n1)".into()),
         nemeses: vec!["partition".into(), NASTY.into()],
         seed: u64::MAX,
         nodes: vec!["n1".into(), NASTY.into()],
@@ -169,6 +170,7 @@ fn results_say_what_was_found() {
     );
     assert_eq!(get(&options, &["version"]), &Edn::from("quoral 1.2.3"));
     assert_eq!(get(&options, &["engine"]), &Edn::from("sled"));
+    assert_eq!(get(&options, &["regions"]), &Edn::from("a (n1)"));
     assert_eq!(get(&options, &["options", "policy"]), &Edn::Str(NASTY.into()));
 }
 
@@ -270,6 +272,7 @@ fn the_summary_names_the_worst_first() {
     let words = run.summary(&Outcome { test: &test, history: &history, verdicts: &verdicts });
     assert!(words.starts_with("register: INVALID\n"), "{words}");
     assert!(words.contains("quoral 1.2.3; engine sled"), "{words}");
+    assert!(words.contains("regions    a (n1)"), "{words}");
     for part in
         ["zones  invalid, 1 anomaly", "key 3: ", "[2 5]", "left out   clock", "6.00 s without", &run.when]
     {

@@ -27,6 +27,9 @@ pub fn summary(outcome: &Outcome) -> String {
     if !test.version.is_empty() {
         let _ = writeln!(out, "  server     {}; engine {}", one_line(&test.version), test.engine);
     }
+    if let Some(regions) = &test.regions {
+        let _ = writeln!(out, "  regions    {regions}");
+    }
     for missing in &test.left_out {
         let _ = writeln!(out, "  left out   {}", one_line(missing));
     }

@@ -56,12 +56,14 @@ pub fn html(view: &View) -> String {
 
 fn head(view: &View, plan: &Plan, out: &mut String) {
     let (word, color) = verdict(view.valid);
+    let regions =
+        view.test.regions.as_ref().map_or(String::new(), |text| format!("; regions {}", escape(text)));
     let counts = view.counts(None);
     let _ = write!(
         out,
         "<header>\n<nav><a href=\"../../index.html\">runs</a> / <a href=\"../\">{0}</a> / <a href=\"./\">{1}</a></nav>\n\
          <h1>{0}: timeline <span class=\"pill\" style=\"background:{color}\">{word}</span></h1>\n\
-         <p>{2}; engine {3}</p>\n<p>",
+         <p>{2}; engine {3}{regions}</p>\n<p>",
         escape(&view.test.workload),
         escape(view.when),
         escape(&view.test.version),

@@ -23,7 +23,7 @@ pub const CHECKS: [(&str, Check); 11] = [
 ];
 
 /// Tests for each pair of nodes whether a datagram arrives: `[to][from]`.
-async fn heard(world: &World) -> Result<Vec<Vec<bool>>, String> {
+pub async fn heard(world: &World) -> Result<Vec<Vec<bool>>, String> {
     let nodes = world.cluster.len();
     for to in 0..nodes {
         world.ask(to, "/received").await?;

@@ -6,12 +6,14 @@ use std::time::{Duration, SystemTime};
 use quoral_jepsen::edn::Edn;
 use tokio::time::sleep;
 
+use crate::networks::heard;
 use crate::world::{Check, World, ensure, field, nemesis, number};
 
-pub const CHECKS: [(&str, Check); 8] = [
+pub const CHECKS: [(&str, Check); 9] = [
     ("kill", |world| Box::pin(kill(world))),
     ("pause", |world| Box::pin(pause(world))),
     ("restart", |world| Box::pin(restart(world))),
+    ("region", |world| Box::pin(region(world))),
     ("open-files", |world| Box::pin(open_files(world))),
     ("log-pipe", |world| Box::pin(log_pipe(world))),
     ("clock", |world| Box::pin(clock(world))),
@@ -32,6 +34,40 @@ async fn kill(world: &mut World) -> Result<(), String> {
         world.end(&mut kill).await?;
     }
     Ok(())
+}
+
+/// Goes on until it has seen each way to lose a region that this cluster allows.
+async fn region(world: &mut World) -> Result<(), String> {
+    let mut region = nemesis("region");
+    let nodes = world.cluster.len();
+    let mut needs_kill = true;
+    let mut needs_cut = world.cluster.network().is_some();
+    while needs_kill || needs_cut {
+        let hit = world.begin(&mut region).await?;
+        let lost = world.hit(&hit);
+        let is_in_region =
+            |node: &usize| field(&hit, "region") == Some(&Edn::keyword(world.cluster.nodes()[*node].zone));
+        ensure(!lost.is_empty() && (0..nodes).filter(is_in_region).eq(lost.clone()), || format!("{hit:?}"))?;
+        if field(&hit, "how") == Some(&Edn::keyword("killed")) {
+            needs_kill = false;
+            for node in 0..nodes {
+                let answers = world.ask(node, "/time").await.is_ok();
+                ensure(answers != lost.contains(&node), || format!("n{}: {answers} at {hit:?}", node + 1))?;
+            }
+        } else {
+            needs_cut = false;
+            let during = heard(world).await?;
+            for (to, from) in (0..nodes).flat_map(|to| (0..nodes).map(move |from| (to, from))) {
+                let is_same_side = lost.contains(&to) == lost.contains(&from);
+                ensure(during[to][from] == is_same_side, || {
+                    format!("n{} to n{} at {hit:?}", from + 1, to + 1)
+                })?;
+            }
+        }
+        world.end(&mut region).await?;
+    }
+    let after = heard(world).await?;
+    ensure(after.iter().flatten().all(|heard| *heard), || format!("afterwards: {after:?}"))
 }
 
 async fn pause(world: &mut World) -> Result<(), String> {

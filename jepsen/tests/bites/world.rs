@@ -18,6 +18,9 @@ pub type Done<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + 'a>>;
 /// A function that checks one nemesis.
 pub type Check = for<'a> fn(&'a mut World) -> Done<'a>;
 
+/// The nemesis `region` needs regions. Their round trips are short, so that they change little for the other checks.
+const REGIONS: &str = "1,1,1";
+
 /// A cluster for the checks.
 pub struct World {
     pub cluster: Cluster,
@@ -39,6 +42,7 @@ impl World {
         let mut options = Options::new(binary, dir.path().to_owned());
         options.nodes = 3;
         options.isolation = Isolation::Loopback;
+        options.regions = REGIONS.parse().ok();
         options.seed = seed;
         let cluster = Cluster::start(options).await?;
         println!("{} nodes on loopback; QUORAL_JEPSEN_SEED={seed}", cluster.len());
@@ -56,6 +60,7 @@ impl World {
         options.disk = Disk::Loop(Fs::Xfs);
         options.clocks = true;
         options.taps = true;
+        options.regions = REGIONS.parse().ok();
         options.seed = seed;
         let began = Instant::now();
         let cluster = Cluster::start(options).await?;
