@@ -31,8 +31,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::transport::{BoxFuture, Connection, Datagrams, Listener, Network, Stream};
 use crate::types::units;
 
-/// The longest round trip that can be added. Those between continents take less than half of this.
-pub const PEER_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The longest round trip that can be added. Those between continents are shorter. At 500 ms, nodes with TLS greet each other too
+/// slowly to found a cluster.
+pub const PEER_DELAY_MAX: Duration = Duration::from_millis(400);
 /// How many bytes wait in each direction of a connection. At a round trip of 200 ms, that allows 80 MB a second.
 const DELAYED_BYTES_MAX: usize = 8 << 20;
 /// How many datagrams wait at one socket. Further ones are dropped, as in a router whose queue is full.

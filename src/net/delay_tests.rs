@@ -111,7 +111,7 @@ async fn a_datagram_takes_half_of_the_round_trip_to_its_sender() {
 
 #[test]
 fn a_delay_names_one_port_or_all_ports_of_an_address() {
-    let texts = ["10.0.0.1:7401=12ms", "10.0.0.2=70ms", "[::1]:7401=1000ms"];
+    let texts = ["10.0.0.1:7401=12ms", "10.0.0.2=70ms", "[::1]:7401=400ms"];
     let delays = texts.map(|text| text.parse::<PeerDelay>().expect("a delay"));
     assert_eq!(delays.map(|delay| delay.to_string()), texts);
     let ms =

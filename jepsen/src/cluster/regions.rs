@@ -9,7 +9,7 @@ use std::str::FromStr;
 /// The names of the zones.
 pub const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The longest round trip that a node accepts, in milliseconds.
-const ROUND_TRIP_MAX: u64 = 1_000;
+const ROUND_TRIP_MAX: u64 = 400;
 
 /// The round trips between the zones, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -103,7 +103,7 @@ const KEYS: [Key; 65] = {
         key(
             "listen",
             "peer_delays",
-            "only for trials: round trips of up to 1s to add for some peers, each as IP:PORT=12ms or IP=12ms; give both nodes the same time, as `quoral dev --regions` does",
+            "only for trials: round trips of up to 400 ms to add for some peers, each as IP:PORT=12ms or IP=12ms; give both nodes the same time, as `quoral dev --regions` does",
             |c| {
                 toml::Value::from(Vec::from_iter(c.listen.peer_delays.iter().map(ToString::to_string)))
                     .to_string()

@@ -327,7 +327,7 @@ fn a_bad_delay_of_a_peer_is_refused() {
         ("127.0.0.1:7411", "such as 127.0.0.1:7411=12ms"),
         ("127.0.0.1:7411=12", "such as 127.0.0.1:7411=12ms"),
         ("n2:7411=12ms", "must be an IP address"),
-        ("127.0.0.1:7411=2s", "is 2s, must be at most 1s"),
+        ("127.0.0.1:7411=2s", "is 2s, must be at most 400ms"),
     ] {
         refuses(&format!("{GOOD}[listen]\npeer_delays = [{delay:?}]"), &[], &["listen.peer_delays", rule]);
     }

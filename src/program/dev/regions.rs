@@ -90,9 +90,9 @@ mod tests {
             ("", "three round trips"),
             ("12,70", "three round trips"),
             ("12,70,60,5", "three round trips"),
-            ("12,70ms,60", "\"70ms\" must be a whole number from 1 to 1000"),
+            ("12,70ms,60", "\"70ms\" must be a whole number from 1 to 400"),
             ("0,70,60", "\"0\" must be"),
-            ("12,70,1001", "\"1001\" must be"),
+            ("12,70,401", "\"401\" must be"),
         ] {
             let error = text.parse::<Regions>().expect_err("refused");
             assert!(error.contains(rule), "{text}: {error}");
