@@ -16,8 +16,8 @@
 //!    the target has all its hints.
 //! 7. When a pass has lasted for [`BACKLOG_URGENT`], late answers let the window grow too. A target that serves clients always
 //!    answers late, and with the smallest window it would get its hints more slowly than they were made.
-//! 8. The window of a far target grows faster and further: once more for each [`HINT_WINDOW_TRIP_US`] in its fastest answer. Otherwise
-//!    another continent gets 3 000 hints a second, however idle it is.
+//! 8. Only the hints that wait at the target count towards the largest window, and not those on their way. Otherwise another
+//!    continent gets 3 000 hints a second, however idle it is.
 //!
 //! Invariants: no hint is in flight twice at the same time. The bytes in flight exceed the window only if a
 //! single hint is larger than it.
@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::machine::Machine;
-use crate::types::limits::{BACKLOG_URGENT, HINT_WINDOW_TRIP_US, HINT_WINDOWS_MAX};
+use crate::types::limits::{BACKLOG_URGENT, HINT_WINDOWS_MAX};
 use crate::types::time::Mono;
 
 /// The limits for the delivery of hints to one target.
@@ -75,6 +75,8 @@ pub enum Event {
     Up,
     /// The target is not reachable any more.
     Down,
+    /// How far away the target is (`src/quorum/distance.rs`).
+    Distance(Duration),
     /// The hints that the effect `Load` asked for. The flag says whether there are more hints after them.
     Page(Vec<Loaded>, bool),
     /// The target's answer to the hint with this number.
@@ -121,6 +123,8 @@ pub struct Delivery {
     /// Hints that were read from storage and are not sent yet.
     queue: VecDeque<Loaded>,
     flying: BTreeMap<u64, Flying>,
+    flying_bytes: u64,
+    distance_us: u64,
     /// The sequence number of the last hint that was read from storage in this pass.
     cursor: u64,
     more: bool,
@@ -153,6 +157,8 @@ impl Delivery {
             loading: false,
             queue: VecDeque::new(),
             flying: BTreeMap::new(),
+            flying_bytes: 0,
+            distance_us: 0,
             cursor: 0,
             more: false,
             found: false,
@@ -170,10 +176,6 @@ impl Delivery {
         self.pause_end.max(Mono(self.paid.0.saturating_sub(BURST_US)))
     }
 
-    fn in_flight(&self) -> u64 {
-        self.flying.values().map(|flying| flying.bytes).sum()
-    }
-
     fn begin_pass(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         self.began = now;
         self.cursor = 0;
@@ -189,6 +191,7 @@ impl Delivery {
         self.more = false;
         self.queue.clear();
         self.flying.clear();
+        self.flying_bytes = 0;
         self.window = self.pace.window.0;
     }
 
@@ -216,7 +219,7 @@ impl Delivery {
             return;
         }
         while let Some(hint) = self.queue.front().copied() {
-            let fits = self.flying.is_empty() || self.in_flight() + hint.bytes <= self.window;
+            let fits = self.flying.is_empty() || self.flying_bytes + hint.bytes <= self.window;
             if !fits {
                 return;
             }
@@ -227,6 +230,7 @@ impl Delivery {
             }
             self.queue.pop_front();
             self.flying.insert(hint.seq, Flying { bytes: hint.bytes, since: now });
+            self.flying_bytes += hint.bytes;
             let cost = Duration::from_micros(hint.bytes.saturating_mul(1_000_000) / self.pace.rate.max(1));
             self.paid = self.paid.max(now) + cost;
             effects.push(Effect::Send(hint.seq));
@@ -247,6 +251,7 @@ impl Delivery {
 
     fn answered(&mut self, now: Mono, seq: u64, answer: Answer, effects: &mut Vec<Effect>) {
         let Some(flying) = self.flying.remove(&seq) else { return };
+        self.flying_bytes -= flying.bytes;
         match answer {
             Answer::Stored | Answer::TooOld => {
                 effects.push(Effect::Forget(seq));
@@ -274,7 +279,8 @@ impl Delivery {
         let fastest = self.fastest[0].min(self.fastest[1]);
         let late = u64::try_from(self.pace.delay.as_micros()).unwrap_or(u64::MAX);
         if took.saturating_sub(fastest) <= late || now >= self.began + BACKLOG_URGENT {
-            let windows = (1 + fastest / HINT_WINDOW_TRIP_US).min(HINT_WINDOWS_MAX);
+            let at_target = took.saturating_sub(self.distance_us).max(1);
+            let windows = (took / at_target).clamp(1, HINT_WINDOWS_MAX);
             // Each of those windows grows by its smallest size in each round trip.
             let step = (windows * self.pace.window.0).saturating_mul(flying.bytes) / self.window.max(1);
             self.window = (self.window + step.max(1)).min(windows * self.pace.window.1);
@@ -297,6 +303,7 @@ impl Machine for Delivery {
             }
             Event::Up => {}
             Event::Down => self.stop(),
+            Event::Distance(distance) => self.distance_us = u64::try_from(distance.as_micros()).unwrap_or(0),
             Event::Page(page, more) => self.page(now, page, more, effects),
             Event::Answered(seq, answer) => self.answered(now, seq, answer, effects),
             Event::Wake if !self.up => {}
@@ -309,7 +316,8 @@ impl Machine for Delivery {
 
     fn check_invariants(&self) {
         let largest = HINT_WINDOWS_MAX * self.pace.window.1;
-        assert!(self.flying.len() <= 1 || self.in_flight() <= largest);
+        assert!(self.flying.len() <= 1 || self.flying_bytes <= largest);
+        assert_eq!(self.flying_bytes, self.flying.values().map(|flying| flying.bytes).sum::<u64>());
         assert!(self.queue.iter().all(|hint| !self.flying.contains_key(&hint.seq)));
         assert!(self.pace.window.0 <= self.window && self.window <= largest);
         assert!(self.up || (self.queue.is_empty() && self.flying.is_empty()));

@@ -356,9 +356,7 @@ pub const HINT_BYTES_MAX: u64 = 1 << 40;
 pub const HINT_RATE_MAX: u64 = 10 << 30;
 /// The least and the greatest number of bytes of hints in flight to one node: 14 small hints, or about 450.
 pub const HINT_WINDOW_BYTES: (u64, u64) = (16 << 10, 512 << 10);
-/// A node whose fastest answer takes a multiple of this time gets as many further windows of hints, but at most
-/// [`HINT_WINDOWS_MAX`] in all.
-pub const HINT_WINDOW_TRIP_US: u64 = 20_000;
+/// A far node may get up to this many such windows, because most of the hints are on their way.
 pub const HINT_WINDOWS_MAX: u64 = 8;
 /// The delivery of hints adds this to the size of each hint, in bytes, when it counts how much it sends.
 /// Storing even a small hint takes the target as much time as a kilobyte.

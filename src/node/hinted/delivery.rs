@@ -247,6 +247,8 @@ impl Runner {
             self.loaded.insert(hint.seq, hint);
         }
         self.has_unsent = loaded.iter().any(|hint| hint.too_old);
+        let distance = self.links.distances().of(self.target);
+        let _ = self.events.send(Event::Distance(distance));
         let _ = self.events.send(Event::Page(loaded, page.more));
     }
 

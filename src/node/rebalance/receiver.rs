@@ -191,7 +191,7 @@ impl ReceiverParts {
     ) -> Result<Duration, String> {
         let TransferPage { entries, last, more } = answer.page;
         if last.is_empty() && copy.is_none() && answer.pointer.is_none() {
-            // The source has no more records. If that is forgotten at a restart, it is asked once more.
+            // The source has no more records, or the tree is not small. If that is forgotten at a restart, it is asked once more.
             return Ok(Duration::ZERO);
         }
         let bytes: usize = entries.iter().map(|(suffix, record)| suffix.len() + record.len()).sum();

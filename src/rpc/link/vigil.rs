@@ -38,6 +38,7 @@ impl Vigil {
 
     /// Whether a node with so many links tries to reach a dead peer after this pause. Together, the running nodes then call it as
     /// often as [`USUAL_PEERS`] would, however few they are. A node that returns with an empty disk listens for them only briefly.
+    /// The price is that a node which is cut off calls all its peers after each pause.
     pub fn calls_dead_peer(links: usize, random: impl FnOnce() -> u64) -> bool {
         let (links, usual) = (links as u64, u64::from(USUAL_PEERS));
         links <= usual || random() % links < usual

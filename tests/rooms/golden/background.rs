@@ -29,6 +29,7 @@ fn hint_event(words: &[&str]) -> delivery::Event {
         ["up"] => delivery::Event::Up,
         ["down"] => delivery::Event::Down,
         ["wake"] => delivery::Event::Wake,
+        ["distance", micros] => delivery::Event::Distance(Duration::from_micros(number(micros))),
         ["page", hints @ .., "more"] => delivery::Event::Page(hints.iter().map(loaded).collect(), true),
         ["page", hints @ ..] => delivery::Event::Page(hints.iter().map(loaded).collect(), false),
         ["stored", seq] => delivery::Event::Answered(number(seq), delivery::Answer::Stored),
