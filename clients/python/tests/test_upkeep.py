@@ -18,6 +18,7 @@ from quoral._core import Core
 from quoral._credentials import Credentials
 from quoral._decide import HEDGE_AFTER, LARGE_BYTES, LONG_SILENCE, Endpoints, FailedAttempt
 from quoral._directory import Directory, host_and_port
+from quoral._distance import MEASURE_EVERY, WINDOW, RoundTrips
 from quoral._forks import GUARD
 from quoral._monitor import Monitor
 from quoral._upkeep import Upkeep
@@ -98,6 +99,58 @@ class UpkeepTest(unittest.TestCase):
             self.assertEqual(0 in self.endpoints.down, is_down, witness_takes)
             self.upkeep.probed(0, True, 0.6)
             self.assertFalse(self.endpoints.down)
+
+
+class DistanceTest(unittest.TestCase):
+    def begin(self, *round_trips: float) -> None:
+        """Lets the client learn one node for each round trip, and answers its probes until it pauses."""
+        addresses = [f"10.0.0.{number}:1" for number in range(len(round_trips))]
+        self.core = Core(addresses[:1], 5.0, lambda: 0.0)
+        self.endpoints, self.upkeep = self.core._endpoints, self.core.upkeep
+        self.upkeep.set_members(addresses, 0.0)
+        while probes := self.upkeep.work(0.0).probes:
+            for endpoint in probes:
+                self.core.probed(endpoint, cluster_pb2.IdentifyResponse(cluster_id="shop"), round_trips[endpoint])
+
+    def picked(self, *tried: int, homes: tuple[int, ...] = ()) -> set[int]:
+        return {self.endpoints.pick(0.0, set(tried), homes) for _ in range(6)}
+
+    def test_a_far_node_is_asked_only_if_the_nearer_ones_have_failed(self) -> None:
+        self.begin(0.15, 0.08, 0.001)
+        self.assertEqual([self.picked(), self.picked(homes=(0, 1)), self.picked(2)], [{2}, {2}, {1}])
+        self.endpoints.lose(2, 0.0)
+        self.endpoints.failed(1, 0.0)
+        self.assertEqual(self.picked(), {0})
+
+    def test_the_nodes_of_one_data_centre_take_turns_from_any_distance(self) -> None:
+        for round_trips, probed_again in ((0.0001, 0.0039, 0.002), []), ((0.030, 0.036, 0.031), [0, 1, 2]):
+            self.begin(*round_trips)
+            self.assertEqual((self.picked(), self.picked(homes=(1,))), ({0, 1, 2}, {1}))
+            self.assertEqual(self.upkeep.work(MEASURE_EVERY).probes, probed_again)
+
+    def test_a_busy_time_adds_no_distance_but_a_new_route_does(self) -> None:
+        trips = RoundTrips()
+        steps = (19, 0.01, None), (2, 0.01, 0.01), (WINDOW - 1, 0.08, 0.01), (1, 0.08, 0.08), (1, 0.003, 0), (99, 1, 0)
+        for count, took, distance in steps:
+            for _ in range(count):
+                trips.add(took)
+            self.assertEqual(trips.distance, distance, (count, took))
+
+    def test_a_far_suspect_has_time_for_its_answer(self) -> None:
+        self.begin(0.22, 0.001)
+        self.upkeep.suspect(0, 0.0)
+        self.upkeep.work(upkeep.WITNESS_AFTER)
+        self.upkeep.probed(1, True, upkeep.WITNESS_AFTER + 0.001)
+        for now, is_down in (0.5, False), (0.9, True):
+            self.upkeep.work(now)
+            self.assertEqual(0 in self.endpoints.down, is_down, now)
+
+    def test_a_hedge_waits_for_two_more_round_trips_to_the_farthest_node(self) -> None:
+        script = Scripted([SILENT, DONE], endpoints=2)
+        script.core._endpoints.distances.update({0: 0.08, 1: 0.0})
+        script.put()
+        self.assertEqual(script.asked, [1, 0])
+        self.assertAlmostEqual(script.asked_at[1] - script.asked_at[0], HEDGE_AFTER + 0.16)
 
 
 class AddressesTest(unittest.TestCase):

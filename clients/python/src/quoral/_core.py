@@ -230,6 +230,9 @@ class Core:
         while self.upkeep.unresolved and self._awaits_lookup(deadline):
             yield Wait(CHECK_POLL)
         homes = self._home_endpoints(keyspace, key, reads)
+        with self.lock:
+            self._budget.request(began)
+            farthest = self._endpoints.farthest()
         attempts = Attempts(
             deadline,
             reads=reads,
@@ -237,11 +240,10 @@ class Core:
             endpoints=self._endpoints.count,
             hedged=hedged,
             name_of=self.directory.names.__getitem__,
+            farthest=farthest,
         )
         if not hedged:
             attempts.hedged_from = (began + deadline) / 2
-        with self.lock:
-            self._budget.request(began)
         ended: Optional[Ended] = None
         known = self._known
         # The endpoint that has just answered a question about its cluster. It gets the next call.
@@ -388,9 +390,10 @@ class Core:
             self.wake()
         return must_leave
 
-    def probed(self, endpoint: int, answer: Any) -> None:
+    def probed(self, endpoint: int, answer: Any, took: float | None = None) -> None:
         """Takes the answer to a probe. An endpoint that is in use only has to answer, even with a refusal. One that
-        only the cluster has named must tell its cluster, because any other server may have that address here."""
+        only the cluster has named must tell its cluster, because any other server may have that address here.
+        `took` is the probe's time in seconds."""
         with self.lock:
             is_in_use = endpoint in self._endpoints.usable
             if isinstance(answer, FailedAttempt):
@@ -399,6 +402,9 @@ class Core:
                 is_other = self._known and self._known.is_other(answer.cluster_id, answer.founding_id)
                 works = (is_in_use or bool(answer.cluster_id)) and not is_other
             self.upkeep.probed(endpoint, works, self._clock())
+            # A refused probe is not repeated for its time, because the node logs each refused login.
+            if works and took is not None and not isinstance(answer, FailedAttempt):
+                self.upkeep.measured(endpoint, took, self._clock())
 
     def down(self) -> set[int]:
         """The endpoints that have been used, and are down. The caller holds the lock."""

@@ -18,7 +18,8 @@ from 0 to 1, so tests can choose them.
    silent, this costs nothing. If no other node may be asked yet, the client checks again later.
    Other requests may simply take long, so they go to another node only when their own counts as down (`_upkeep.py`),
    or, if they are small, after half of their time. A node that answers probes may still be stuck on a request.
-   At most two nodes that are not down are asked at the same time.
+   At most two nodes that are not down are asked at the same time. The first wait grows by two round trips to the
+   farthest node, because the node that was asked may be far, or may wait for a far replica.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
 9. A request ends at once when TLS has failed at each endpoint, because somebody must correct a setting first. Other
@@ -33,6 +34,7 @@ import math
 from dataclasses import dataclass
 from typing import Callable, Dict, List, Optional, Sequence, Set, Tuple
 
+from ._distance import is_far
 from .errors import Applied, Details
 
 #: The wait before a retry is random, from 0 to a limit. The limit starts at the first value, in seconds, and
@@ -133,7 +135,7 @@ class Budget:
 
 class Endpoints:
     """Chooses the endpoint for an attempt: home replicas of the key first, then the others in turn. Endpoints
-    that failed recently or are down come last.
+    that failed recently or are down come last, and far ones just before them.
     An endpoint is a number, its index in `Core.names`."""
 
     def __init__(self, count: int) -> None:
@@ -144,6 +146,8 @@ class Endpoints:
         self._next = 0
         #: The endpoints that are a last resort until they answer a probe or a request, and since when.
         self.down: Dict[int, float] = {}
+        #: Seconds, for the endpoints whose distance is known (`_distance.py`).
+        self.distances: Dict[int, float] = {}
         #: Failures in a row, by endpoint.
         self._failures: Dict[int, int] = {}
         #: The time until which a failed endpoint is a last resort.
@@ -170,6 +174,10 @@ class Endpoints:
         """Stops using all other endpoints. At least one usable endpoint must be kept."""
         self._usable = [endpoint for endpoint in self._usable if endpoint in endpoints]
         self.down = {endpoint: since for endpoint, since in self.down.items() if endpoint in endpoints}
+        self.distances = {endpoint: distance for endpoint, distance in self.distances.items() if endpoint in endpoints}
+
+    def farthest(self) -> float:
+        return max(self.distances.values(), default=0.0)
 
     def pick(self, now: float, tried: Set[int], homes: Sequence[int] = ()) -> int:
         """Returns the endpoint to ask next.
@@ -179,6 +187,8 @@ class Endpoints:
         """
         if tried.issuperset(self._usable):
             tried = set()
+        if any(self.distances.values()):
+            tried = tried | self._far(now, tried)
         for endpoint in homes:
             if endpoint not in tried and endpoint in self._usable and self._is_healthy(endpoint, now):
                 return endpoint
@@ -191,6 +201,12 @@ class Endpoints:
             chosen = min(untried, key=lambda endpoint: (endpoint in self.down, self._avoided_until.get(endpoint, now)))
         self._next = (self._usable.index(chosen) + 1) % len(self._usable)
         return chosen
+
+    def _far(self, now: float, tried: Set[int]) -> Set[int]:
+        """The endpoints that are clearly farther than another one that is healthy and was not tried."""
+        fit = {one: away for one, away in self.distances.items() if one not in tried and self._is_healthy(one, now)}
+        nearest = min(fit.values(), default=0.0)
+        return {one for one, away in fit.items() if is_far(away, nearest)}
 
     def _is_healthy(self, endpoint: int, now: float) -> bool:
         return self._avoided_until.get(endpoint, now) <= now and endpoint not in self.down
@@ -272,7 +288,7 @@ def another_node_may_help(failure: FailedAttempt) -> bool:
 class Attempts:
     """All attempts of one request. `repeatable` says that the request is a write with a request id. `hedged` says that
     a second endpoint may be asked while the first one is silent, even if that does not count as down.
-    `name_of` gives the name whose address an endpoint is."""
+    `name_of` gives the name whose address an endpoint is. `farthest` is the longest distance of a node, in seconds."""
 
     def __init__(
         self,
@@ -283,6 +299,7 @@ class Attempts:
         endpoints: int,
         hedged: bool = False,
         name_of: Callable[[int], str] = str,
+        farthest: float = 0.0,
     ) -> None:
         self.deadline = deadline
         #: Endpoints that have been asked and have not answered yet, in the order in which they were asked.
@@ -294,6 +311,7 @@ class Attempts:
         self.failures: List[FailedAttempt] = []
         self._last_failures: Dict[int, FailedAttempt] = {}
         self._name_of = name_of
+        self._patience = HEDGE_AFTER + 2 * farthest
         self._reads = reads
         self._repeatable = reads or repeatable
         self._endpoints = endpoints
@@ -304,7 +322,7 @@ class Attempts:
 
     def patience(self, now: float) -> Optional[float]:
         """Seconds after which another endpoint may be asked while this one is silent; None means never."""
-        return max(HEDGE_AFTER, self.alone_until - now) if self._repeatable and self._endpoints > 1 else None
+        return max(self._patience, self.alone_until - now) if self._repeatable and self._endpoints > 1 else None
 
     def may_hedge(self, now: float, endpoints: Endpoints, budget: Budget) -> bool:
         """Whether another endpoint is asked now, because the one in progress is silent.

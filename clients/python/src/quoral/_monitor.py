@@ -125,7 +125,9 @@ class Monitor:
         return grpc.insecure_channel(address, options) if tls is None else grpc.secure_channel(address, tls, options)
 
     def _probe(self, endpoint: int, channel: grpc.Channel) -> None:
+        began = time.monotonic()
         answer = self._ask(channel, wire.IDENTIFY)
+        took = time.monotonic() - began
         if isinstance(answer, FailedAttempt) and answer.code in FORBIDDEN and not answer.details:
             # A node of release 0.1.0 lacks that call, and a proxy may forbid it.
             answer = self._ask(channel, wire.IDENTIFY_BY_LAYOUT)
@@ -139,7 +141,7 @@ class Monitor:
             with self._core.lock:
                 self._core.upkeep.forget_probe(endpoint)
         else:
-            self._core.probed(endpoint, answer)
+            self._core.probed(endpoint, answer, took)
         self._has_news.set()
 
     def _ask(self, channel: grpc.Channel, question: wire.Method) -> Any:

@@ -7,6 +7,8 @@ A probe is a call of `Identify` on a connection of its own, so it does not wait 
    has inside the cluster may not work from here.
 3. A node for which a request waits is a suspect. It counts as down if it does not answer a probe while another node,
    a witness, does. So neither a slow link nor an overloaded cluster makes nodes count as down.
+4. Probes also measure distances (`_distance.py`). That begins with the first routing table, and a far suspect gets more
+   time for its answer.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from dataclasses import dataclass
 
 from ._decide import HEDGE_AFTER, Endpoints
 from ._directory import Directory
+from ._distance import MEASURE_EVERY, RoundTrips
 
 #: Seconds between two rounds of lookups and probes after a node has gone down.
 ROUND_MIN = 0.5
@@ -29,7 +32,7 @@ LOOKUP_EVERY = 30.0
 #: Seconds after which witnesses are probed, if a suspect has not answered its own probe.
 WITNESS_AFTER = 0.05
 WITNESSES = 3
-#: A suspect has this many seconds for its answer, and `WITNESS_FACTOR` times as long as the witness has taken.
+#: A suspect has this many seconds for its answer, and `WITNESS_FACTOR` times its distance and the witness's time.
 SUSPECT_PATIENCE = 0.1
 WITNESS_FACTOR = 3
 
@@ -71,6 +74,9 @@ class Upkeep:
         self._suspects: dict[int, _Suspicion] = {}
         self._looking_up: set[str] = set()
         self._probing: set[int] = set()
+        self._round_trips: dict[int, RoundTrips] = {}
+        #: When each endpoint gets its next probe for the sake of its distance.
+        self._measure_at: dict[int, float] = {}
 
     def after_fork(self) -> None:
         """Forgets the work of the parent's threads."""
@@ -81,6 +87,8 @@ class Upkeep:
         before = self._directory.endpoints()
         self._directory.set_members(names)
         self._follow_directory(before, now, is_first=False)
+        for endpoint in self._endpoints.up_besides([]):
+            self._plan_measuring(endpoint, now)
 
     def found(self, name: str, addresses: Sequence[str], now: float) -> None:
         """Takes the result of a lookup, which is empty if that has failed."""
@@ -100,6 +108,8 @@ class Upkeep:
             if endpoint in self.unproved:
                 self._endpoints.lose(endpoint, now)
         self._endpoints.keep_only(current)
+        self._round_trips = {endpoint: trips for endpoint, trips in self._round_trips.items() if endpoint in current}
+        self._measure_at = {endpoint: at for endpoint, at in self._measure_at.items() if endpoint in current}
 
     def suspect(self, endpoint: int, now: float) -> bool:
         """Notes that a request waits for this endpoint. Returns whether there is new work."""
@@ -124,13 +134,35 @@ class Upkeep:
         self.unproved.discard(endpoint)
         self._endpoints.add(endpoint)
         self._endpoints.down.pop(endpoint, None)
-        for suspicion in self._suspects.values():
+        for suspect, suspicion in self._suspects.items():
             if suspicion.witnesses_at is not None and suspicion.down_at is None:
-                suspicion.down_at = suspicion.since + SUSPECT_PATIENCE + WITNESS_FACTOR * (now - suspicion.witnesses_at)
+                usual = now - suspicion.witnesses_at + self._endpoints.distances.get(suspect, 0.0)
+                suspicion.down_at = suspicion.since + SUSPECT_PATIENCE + WITNESS_FACTOR * usual
+
+    def measured(self, endpoint: int, took: float, now: float) -> None:
+        """Takes the seconds that a probe has taken, after `probed`."""
+        if endpoint not in self._endpoints.usable:
+            return
+        trips = self._round_trips.setdefault(endpoint, RoundTrips())
+        trips.add(took)
+        if trips.distance is None:
+            self._endpoints.distances.pop(endpoint, None)
+        else:
+            self._endpoints.distances[endpoint] = trips.distance
+        self._plan_measuring(endpoint, now)
+
+    def _plan_measuring(self, endpoint: int, now: float) -> None:
+        distance = self._endpoints.distances.get(endpoint)
+        if distance == 0:
+            self._measure_at.pop(endpoint, None)
+        else:
+            self._measure_at[endpoint] = now if distance is None else now + MEASURE_EVERY
 
     def work(self, now: float) -> Work:
         """The caller must report the end of each lookup and probe, and then call this again."""
         probes = self._judge_suspects(now)
+        probes.update(endpoint for endpoint, at in self._measure_at.items() if at <= now)
+        self._measure_at = {endpoint: at for endpoint, at in self._measure_at.items() if at > now}
         troubled = self.unproved.union(self._endpoints.down)
         names = self._directory.to_look_up()
         lookups = [name for name in names if name not in self._looked_up]
@@ -144,7 +176,8 @@ class Upkeep:
             self._round_at = now
             probes |= troubled
             lookups = names
-        self.due_at = min([self._round_at + pause if troubled or names else math.inf, *self._times_of_suspects()])
+        next_round = self._round_at + pause if troubled or names else math.inf
+        self.due_at = min([next_round, *self._times_of_suspects(), *self._measure_at.values()])
         work = Work([name for name in lookups if name not in self._looking_up], sorted(probes - self._probing))
         self._looking_up.update(work.lookups)
         self._probing.update(work.probes)
