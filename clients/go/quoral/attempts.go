@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -228,10 +229,34 @@ func (q *attempts) mayBegin() bool {
 	return uptime(0) >= q.notBefore && !isLate && q.mayRepeat()
 }
 
-// choose returns the best node and its state, or nil. Only a request without an attempt in progress gets a node that is
-// silent, or has refused its probe.
+type candidate struct {
+	node  *node
+	state state
+	trips *roundTrips
+}
+
+// choose returns the best node and its state, or nil. A far node is chosen only if no nearer one is as promising.
 func (q *attempts) choose() (best *node, bestState state) {
-	bestRank, now := 0, uptime(0)
+	// This room is on the stack, so a request to a small cluster allocates nothing here.
+	candidates := q.candidates(make([]candidate, 0, 16))
+	nearest := time.Duration(math.MaxInt64)
+	for _, c := range candidates {
+		if c.trips.isKnown {
+			nearest = min(nearest, c.trips.shortest)
+		}
+	}
+	for _, c := range candidates {
+		if !c.trips.isFar(nearest) && (best == nil || c.node.weight(q.keyHash) > best.weight(q.keyHash)) {
+			best, bestState = c.node, c.state
+		}
+	}
+	return best, bestState
+}
+
+// candidates fills the empty list with the nodes that have failed least. Only a request without an attempt in progress
+// gets a node that is silent, or has refused its probe.
+func (q *attempts) candidates(best []candidate) []candidate {
+	bestRank, now := math.MaxInt, uptime(0)
 	for _, n := range *q.cluster.nodes.Load() {
 		state := n.state()
 		isBusy := slices.ContainsFunc(q.running, func(a *attempt) bool { return a.node == n })
@@ -247,11 +272,14 @@ func (q *attempts) choose() (best *node, bestState state) {
 		} else if now < n.avoidedUntil.Load() {
 			rank = 1
 		}
-		if best == nil || rank < bestRank || rank == bestRank && n.weight(q.keyHash) > best.weight(q.keyHash) {
-			best, bestState, bestRank = n, state, rank
+		if rank < bestRank {
+			best, bestRank = best[:0], rank
+		}
+		if rank == bestRank {
+			best = append(best, candidate{n, state, n.trips.Load()})
 		}
 	}
-	return best, bestState
+	return best
 }
 
 // explainAbsence notes why no node is left. If no certificate is trusted, somebody must correct a setting first.

@@ -98,6 +98,7 @@ func TestANodeThatRefusesTheTokenGetsNoHedge(t *testing.T) {
 	t.Parallel()
 	q := attempts{cluster: &Cluster{}, began: uptime(0)}
 	refusing := &node{}
+	refusing.trips.Store(&roundTrips{})
 	refusing.health.Store(&health{state: unchecked, err: status.Error(codes.Unauthenticated, ""), at: q.began + 1})
 	q.cluster.nodes.Store(&[]*node{refusing})
 	if chosen, _ := q.choose(); chosen != refusing {

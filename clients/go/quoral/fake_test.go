@@ -36,6 +36,8 @@ type fake struct {
 	// A frozen node still reads and serves its requests, but sends nothing.
 	isFrozen     atomic.Bool
 	gets, probes atomic.Int64
+	// Each answer to a probe takes this long.
+	distance time.Duration
 	// Runs before the answer to a get or a scan.
 	work func(ctx context.Context)
 	add  func(*quoralv1.AddRequest) *quoralv1.ConditionalResponse
@@ -99,6 +101,7 @@ func (c freezingConn) Write(bytes []byte) (int, error) {
 
 func (f *fake) Identify(context.Context, *quoralv1.IdentifyRequest) (*quoralv1.IdentifyResponse, error) {
 	f.probes.Add(1)
+	time.Sleep(f.distance)
 	return &quoralv1.IdentifyResponse{ClusterId: "c", FoundingId: cmp.Or(f.cluster, "own")}, nil
 }
 

@@ -107,7 +107,7 @@ func (n *node) note(h health) {
 	}
 }
 
-// monitor probes the node at first, when it is in doubt, and again and again while it is down.
+// monitor probes the node at first, when it is in doubt, and again and again while it is down or may be far.
 func (n *node) monitor() {
 	go func() {
 		for state := n.GetState(); n.WaitForStateChange(n.life, state); n.check() {
@@ -115,8 +115,13 @@ func (n *node) monitor() {
 		}
 	}()
 	for lag, failures := 0, 0; n.life.Err() == nil; {
+		before := n.trips.Load()
+		distance := min(int(2*before.shortest/tick), lagMax)
 		// A patience that has grown follows the link slowly, because one long wait may have been a pause of the node.
-		lag = min(2*n.probe(silentTicks+lag), 2*lag+2, lagMax)
+		lag = min(2*n.probe(silentTicks+max(lag, distance)), 2*lag+2, lagMax)
+		trips := n.trips.Load()
+		// A refused probe measures nothing, and is not repeated for that.
+		isMeasuring := trips != before && !trips.isNear()
 		var again <-chan time.Time
 		if n.health.Load().state == down {
 			// The wait is the least time between two probes, however often requests ask for one.
@@ -126,7 +131,11 @@ func (n *node) monitor() {
 				longest = 5 * time.Second
 			}
 			again, failures = time.After(randomWait(100*time.Millisecond, longest, failures)), failures+1
-		} else if failures = 0; lag > 0 {
+		} else if failures = 0; isMeasuring && !trips.isKnown {
+			continue
+		} else if isMeasuring {
+			again = time.After(measureEvery)
+		} else if lag > 0 {
 			again = time.After(time.Second)
 		}
 		select {
@@ -170,7 +179,11 @@ func (n *node) probe(patience int) (longest int) {
 func (n *node) identify() health {
 	ctx, cancel := context.WithTimeout(n.life, probeTimeout)
 	defer cancel()
+	began := time.Now()
 	ids, err := quoralv1.NewClusterClient(n).Identify(n.cluster.named(ctx), &quoralv1.IdentifyRequest{})
+	if err == nil {
+		n.trips.Store(n.trips.Load().with(time.Since(began)))
+	}
 	isNew := !n.isUsable()
 	// Release 0.1.0 lacks the call, and a proxy may forbid it.
 	if code := status.Code(err); err == nil || code == codes.Unimplemented || code == codes.PermissionDenied {

@@ -31,6 +31,8 @@ type node struct {
 	isDiscovered atomic.Bool
 
 	health atomic.Pointer[health]
+	// Only the probes replace it, and there is one at a time.
+	trips atomic.Pointer[roundTrips]
 	// Asks the monitor for a probe.
 	doubt chan struct{}
 	// The number of bytes that have come from the node.
@@ -77,6 +79,7 @@ func newDialer(config Config) (dialer, error) {
 func (d dialer) newNode(c *Cluster, name, address string) (n *node, err error) {
 	n = &node{cluster: c, name: name, address: address, hash: hash(address), doubt: make(chan struct{}, 1)}
 	n.health.Store(&health{})
+	n.trips.Store(&roundTrips{})
 	options := []grpc.DialOption{grpc.WithTransportCredentials(handshaker{d.transport, n}), grpc.WithContextDialer(n.dial)}
 	target := address
 	if _, _, ok := splitHostPort(name); ok {
