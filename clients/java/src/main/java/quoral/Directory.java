@@ -22,12 +22,14 @@ import quoral.v1.StatusResponse;
 
 /**
  * Keeps one {@link Node} for each address of the endpoints and of the cluster's members. In the background it resolves
- * names, asks for the members, and probes the nodes that are not up. It begins with the client's first request.
+ * names, asks for the members, and probes the nodes that are not up or not near. It begins with the client's first request.
  */
 final class Directory {
   private static final long TICK_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
   /** A little less than a tick, so that work is due at each one. */
   private static final long URGENT_NANOS = TimeUnit.MILLISECONDS.toNanos(400);
+  /** A little less than two ticks, so that a node with a distance is probed once a second. */
+  private static final long MEASURE_NANOS = TimeUnit.MILLISECONDS.toNanos(900);
   /** For addresses that have never answered, such as those behind NAT. */
   private static final long RELAXED_NANOS = TimeUnit.SECONDS.toNanos(5);
   private static final long CALM_NANOS = TimeUnit.SECONDS.toNanos(30);
@@ -161,6 +163,8 @@ final class Directory {
       // A client that starts together with its cluster must ask again to learn the founding id.
       if (!node.isUp() || !nodes.knowsFoundingId()) {
         node.probeEvery(node.isMissed() ? URGENT_NANOS : RELAXED_NANOS);
+      } else if (node.roundTrips.distanceNanos() > 0) {
+        node.probeEvery(MEASURE_NANOS);
       }
     }
     if (all().stream().anyMatch(Node::hasJustFailed)) {

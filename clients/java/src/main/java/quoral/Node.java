@@ -51,6 +51,7 @@ final class Node {
   final Endpoint endpoint;
   final Network.Link link;
   final Pulse pulse;
+  final RoundTrips roundTrips = new RoundTrips();
   private final Nodes nodes;
   private final long seed;
   private final AtomicReference<State> state = new AtomicReference<>(State.NEW);
@@ -259,7 +260,12 @@ final class Node {
     hasBeenUp = true;
     become(State.UP, "");
     if (isConnected) {
-      pulse.answeredAfter(System.nanoTime() - probedAt);
+      long took = System.nanoTime() - probedAt;
+      pulse.answeredAfter(took);
+      roundTrips.add(took);
+      if (roundTrips.distanceNanos() == RoundTrips.UNKNOWN) {
+        probe();
+      }
     } else {
       isConnected = true;
       link.channel.notifyWhenStateChanged(ConnectivityState.READY, () -> nodes.threads.execute(this::disconnected));

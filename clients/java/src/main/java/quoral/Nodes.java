@@ -70,10 +70,26 @@ final class Nodes {
     return best(hash, node -> node.isUp() && !others.contains(node));
   }
 
+  /** A far node is chosen only if no nearer one is fit. */
   private Node best(int hash, Predicate<Node> isFit) {
+    // Other threads change states and distances. Each is read once, because otherwise all fit nodes could seem far.
+    List<Node> all = directory.all();
+    Node[] fit = new Node[all.size()];
+    long[] distances = new long[all.size()];
+    int count = 0;
+    long nearest = RoundTrips.UNKNOWN;
+    for (Node node : all) {
+      if (isFit.test(node)) {
+        fit[count] = node;
+        distances[count] = node.roundTrips.distanceNanos();
+        nearest = Math.min(nearest, distances[count]);
+        count++;
+      }
+    }
     Node best = null;
-    for (Node node : directory.all()) {
-      if (isFit.test(node) && (best == null || node.rank(hash) > best.rank(hash))) {
+    for (int index = 0; index < count; index++) {
+      Node node = fit[index];
+      if (!RoundTrips.isFar(distances[index], nearest) && (best == null || node.rank(hash) > best.rank(hash))) {
         best = node;
       }
     }

@@ -90,6 +90,22 @@ class FailoverTest {
   }
 
   @Test
+  void aFarNodeIsAskedOnlyWhileTheNearOneHangs() throws InterruptedException {
+    two.distanceMs.set(300);
+    awaitBoth();
+    while (nodes.directory.all().stream().anyMatch(node -> !node.isUp() || node.roundTrips.distanceNanos() == RoundTrips.UNKNOWN)) {
+      nodes.threads.sleep(Duration.ofMillis(10).toNanos()).join();
+    }
+    assertTrue(IntStream.range(0, 64).allMatch(hash -> nodes.pickUp(hash, List.of()).address.equals(one.address())));
+    CompletableFuture<Long> sum = keyspace.add(new Add("a", 1));
+    adds.take().node().hang();
+    FakeNode.Asked hedge = adds.take();
+    assertSame(two, hedge.node());
+    hedge.answer(true, 7);
+    assertEquals(7, sum.join());
+  }
+
+  @Test
   void aTransactionIsSentAgainAfterAHeldKeyWithTheSameId() {
     assertEquals(List.of(), keyspace.transact(new Transaction().with(new Add("a", 1))).join());
   }

@@ -14,7 +14,10 @@ import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
 import quoral.v1.AddRequest;
 import quoral.v1.ClusterGrpc;
 import quoral.v1.ConditionalResponse;
@@ -37,6 +40,8 @@ final class FakeNode implements AutoCloseable {
   final List<String> members = new CopyOnWriteArrayList<>();
   /** So many of the next probes fail. */
   final Semaphore refusals = new Semaphore(0);
+  /** Each answer to a probe takes this long. */
+  final AtomicLong distanceMs = new AtomicLong();
   private final AtomicReference<CompletableFuture<Void>> awake = new AtomicReference<>(CompletableFuture.completedFuture(null));
   private final List<ByteString> transactionIds = new CopyOnWriteArrayList<>();
   private final Server server;
@@ -50,6 +55,7 @@ final class FakeNode implements AutoCloseable {
               answer.onError(Status.UNAVAILABLE.asRuntimeException());
               return;
             }
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(distanceMs.get()));
             awake.get().thenRun(() -> reply(answer, IdentifyResponse.newBuilder().setClusterId(cluster).setFoundingId("f").build()));
           }
 
