@@ -2,10 +2,12 @@
 //
 // 1. A request is sent only on a connection whose node has answered `Identify`.
 // 2. A node that is down comes back only by such an answer.
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Metadata, status, type ServiceError } from '@grpc/grpc-js';
 import type { Target } from './addresses';
 import { Connection, type Owner } from './connection';
 import type { Credentials } from './credentials';
+import { MEASURE_EVERY_MS, RoundTrips } from './distance';
 import type { Report } from './events';
 import type { ClockReading, ClockReading__Output } from './generated/quoral/v1/ClockReading';
 import { Operations, serviceError } from './protocol';
@@ -47,6 +49,7 @@ function nameOf({ clusterId, foundingId }: Identity): string {
 
 export class Endpoint {
   readonly address: string;
+  readonly roundTrips = new RoundTrips();
   /** False for an address that only the cluster has named. */
   isGiven = false;
   hasWorked = false;
@@ -59,6 +62,8 @@ export class Endpoint {
   readonly #owner: Owner;
   #connection?: Connection;
   #identifying?: Promise<void>;
+  /** The connection on which the distance is being measured. */
+  #measured?: Connection;
   #identifiedUntil = 0;
   #probeAt = 0;
   #probePauseMs = PROBE_PAUSE_MS.first;
@@ -170,6 +175,23 @@ export class Endpoint {
     this.failedAt = undefined;
     this.distrust = undefined;
     this.#shared.onChange();
+    if (connection !== this.#measured) void this.#measure(connection);
+  }
+
+  /** Goes on until the node proves near, or a probe fails. The connection itself reports if it is silent or closed. */
+  async #measure(connection: Connection): Promise<void> {
+    this.#measured = connection;
+    try {
+      while (connection === this.#connection && this.roundTrips.distanceMs !== 0) {
+        const began = performance.now();
+        await this.#ask(connection);
+        this.roundTrips.add(performance.now() - began);
+        if (this.roundTrips.distanceMs) await sleep(MEASURE_EVERY_MS, undefined, { ref: false });
+      }
+    } catch {
+      // The distance stays as it is until the node is identified again.
+    }
+    if (connection === this.#measured) this.#measured = undefined;
   }
 
   async #ask(connection: Connection): Promise<Identity> {

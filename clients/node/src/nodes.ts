@@ -1,7 +1,7 @@
 // The nodes that a client knows: which one gets a request, and the background work that keeps their list and states fresh.
 //
 // 1. A node is an address. A name stands for all its addresses.
-// 2. All clients try the nodes for a key in the same order, because two coordinators of a `cas` key hinder each other.
+// 2. All clients of a region try the nodes for a key in the same order, because two coordinators of a `cas` key hinder each other.
 // 3. Nothing happens before the first request, or after the client is closed.
 import { status, type ServiceError } from '@grpc/grpc-js';
 import { Name, type Target } from './addresses';
@@ -52,20 +52,28 @@ export class Nodes {
 
   /**
    * Returns the best node for the key, but none that `isBusy`. Responsive nodes come first, among them those that were not
-   * `tried`, and then those that are up. Of the others, the one that has failed longest ago is best.
+   * `tried`, then those that are up, and then those that are not far. Of the others, the one that has failed longest ago is best.
    */
   pick(key: Buffer | undefined, tried: readonly Endpoint[], isBusy: (endpoint: Endpoint) => boolean): Endpoint | undefined {
     if (!this.#hasBegun) this.#begin();
     const keyHash = key?.length ? hash(key) : this.#ownHash;
-    let best: Endpoint | undefined;
+    let candidates: Known[] = [];
     let bestRank = Infinity;
-    let bestOrder = 0;
-    for (const { endpoint, addressHash } of this.#known.values()) {
+    for (const known of this.#known.values()) {
+      const { endpoint } = known;
       if (!endpoint.isEligible || isBusy(endpoint)) continue;
-      const { isResponsive } = endpoint;
-      const rank = isResponsive ? 2 * tried.filter((one) => one === endpoint).length + Number(endpoint.isDown) : Number.MAX_VALUE;
-      const order = isResponsive ? score(keyHash, addressHash) : -endpoint.failedAt!;
-      if (rank < bestRank || (rank === bestRank && order > bestOrder)) [best, bestRank, bestOrder] = [endpoint, rank, order];
+      const rank = endpoint.isResponsive ? 2 * tried.filter((one) => one === endpoint).length + Number(endpoint.isDown) : Number.MAX_VALUE;
+      if (rank < bestRank) [candidates, bestRank] = [[], rank];
+      if (rank === bestRank) candidates.push(known);
+    }
+    const areResponsive = bestRank < Number.MAX_VALUE;
+    const nearestMs = candidates.reduce((ms, { endpoint }) => Math.min(ms, endpoint.roundTrips.distanceMs ?? Infinity), Infinity);
+    let best: Endpoint | undefined;
+    let bestOrder = -Infinity;
+    for (const { endpoint, addressHash } of candidates) {
+      if (areResponsive && endpoint.roundTrips.isFar(nearestMs)) continue;
+      const order = areResponsive ? score(keyHash, addressHash) : -endpoint.failedAt!;
+      if (order > bestOrder) [best, bestOrder] = [endpoint, order];
     }
     return best;
   }

@@ -7,6 +7,7 @@ import net from 'node:net';
 import { test as anyTest } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { RoundTrips } from '../dist/distance.js';
 import { Liveness } from '../dist/liveness.js';
 import { clientOf, startNode } from './fakes.js';
 
@@ -42,6 +43,32 @@ async function pair(t, method, options) {
   const arrival = (number) => until(t, () => calls[number]).then(() => calls[number]);
   return { keyspace, nodes, addresses, calls, events, arrival };
 }
+
+test('a busy time adds no distance, but a new route does', () => {
+  const trips = new RoundTrips();
+  const after = (count, ms) => {
+    for (let done = 0; done < count; done++) trips.add(ms);
+    return trips.distanceMs;
+  };
+  assert.deepEqual([after(19, 10), trips.isFar(0), after(1, 10), after(59, 36), after(1, 36)], [undefined, false, 10, 10, 36]);
+  assert.deepEqual([trips.isFar(30), trips.isFar(12)], [false, true]);
+  assert.deepEqual([after(1, 3), after(120, 50)], [0, 0]);
+});
+
+test('a far node is asked only while the near one hangs', async (t) => {
+  let probes = 0;
+  const Identify = (_, answer) => {
+    probes++;
+    setTimeout(answer, 100, null, { clusterId: 'c', foundingId: 'f' });
+  };
+  const near = await startNode(t, named('near'));
+  const far = await startNode(t, { ...named('far'), Identify });
+  const keyspace = clientOf(t, [near.address, far.address]).keyspace();
+  await answering(keyspace);
+  await until(t, async () => probes > 4 && (await answering(keyspace)) === 'near');
+  near.freeze();
+  assert.equal(await answering(keyspace), 'far');
+});
 
 test('a write leaves a node that hangs, which gets no requests until it answers again', async (t) => {
   const { keyspace, nodes, events, arrival } = await pair(t, 'Put');

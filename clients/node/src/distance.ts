@@ -1,0 +1,48 @@
+// How far away a node is. No I/O happens here. All libraries follow "Staying near" in proto/README.md.
+//
+// The distance is the shortest of the latest round trips of probes. Queues and stalls only add to a round trip, so a busy node
+// does not seem far away.
+//
+// 1. After one round trip below `NEAR_MS` the distance is zero for good. So in one data centre the probes end, and no load can
+//    change the routing later.
+// 2. A node whose distance is unknown is not far, and makes no other one far.
+
+/** A shorter round trip counts as none, as it does between the nodes. */
+const NEAR_MS = 4;
+/** So many of the latest round trips count. */
+const WINDOW = 60;
+/**
+ * A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and so many of
+ * the shortest one would fill `SAMPLED_MIN_MS`.
+ */
+const SAMPLES_MIN = 3;
+const SAMPLED_MIN_MS = 200;
+
+/** The pause between two probes of a node that has a distance. */
+export const MEASURE_EVERY_MS = 1_000;
+
+export class RoundTrips {
+  #latestMs: number[] = [];
+  #distanceMs?: number;
+
+  /** Undefined while it is unknown. */
+  get distanceMs(): number | undefined {
+    return this.#distanceMs;
+  }
+
+  add(ms: number): void {
+    if (ms < NEAR_MS || this.#distanceMs === 0) {
+      this.#distanceMs = 0;
+      return;
+    }
+    this.#latestMs = [...this.#latestMs, ms].slice(-WINDOW);
+    const count = this.#latestMs.length;
+    const shortest = Math.min(...this.#latestMs);
+    this.#distanceMs = count >= SAMPLES_MIN && count * shortest >= SAMPLED_MIN_MS ? shortest : undefined;
+  }
+
+  /** The margin lets the nodes of one distant data centre share the load. */
+  isFar(nearestMs: number): boolean {
+    return this.#distanceMs !== undefined && this.#distanceMs >= 1.5 * nearestMs + NEAR_MS;
+  }
+}
