@@ -111,7 +111,8 @@ impl Builder {
     /// How long a node may be silent before a request for a key is also sent to another node. The first answer counts.
     /// The default is 75 ms, and `None` turns this off.
     ///
-    /// A large request or answer is not sent again while its bytes move.
+    /// A large request or answer is not sent again while its bytes move. If any node is 4 ms away or more, the wait grows by two
+    /// round trips to the farthest one.
     ///
     /// So a node that stands still delays a request only a little. This is done for reads and for writes with a
     /// request id. It uses up the retry budget, unless the first node answers nothing at all while the second one does.
@@ -133,7 +134,7 @@ impl Builder {
     }
 
     /// Whether requests go to the first endpoint as long as it works, and to the others only when it fails.
-    /// By default the endpoints take turns.
+    /// By default the nearest endpoints take turns.
     pub fn in_order(mut self, in_order: bool) -> Builder {
         self.settings.in_order = in_order;
         self

@@ -33,7 +33,7 @@ use crate::nodes::Nodes;
 use crate::op::Op;
 use crate::proto;
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
-use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick};
+use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick_near};
 use crate::streams::{StreamError, Streams};
 use crate::tries::Tries;
 
@@ -384,6 +384,12 @@ impl Client {
         Hedging { patience, is_large }: Hedging,
     ) -> Result<(), Duration> {
         let now = Instant::now();
+        // The first node may be far, or may wait for a far replica.
+        let farthest = self.known_endpoints().iter().filter_map(|endpoint| endpoint.distance()).max();
+        let due = sent + patience + 2 * farthest.unwrap_or_default();
+        if now < due {
+            return Err(due - now);
+        }
         let since = first.answered_at().map_or(sent, |at| at.max(sent));
         let silence =
             Silence { patience, length: now - since, has_other_answered: other.answered_at() > Some(since) };
@@ -437,8 +443,11 @@ impl Client {
                 self.nodes().probe(endpoint);
             }
         }
+        // An order that the user has chosen counts more than the distances.
+        let distance =
+            |index: usize| if self.settings().in_order { None } else { endpoints[index].distance() };
         // There is always a candidate, by invariant 3.
-        endpoints[pick(&candidates, turn).unwrap_or(0)].clone()
+        endpoints[pick_near(&candidates, distance, turn).unwrap_or(0)].clone()
     }
 
     /// Whether an endpoint is left that was tried less often than another and is not known to be unreachable.
@@ -593,5 +602,42 @@ impl Client {
         *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
         *lock(&self.shared.next_refresh) = Some(Instant::now() + lifetime);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client whose endpoints are 80 ms away and near. It makes no connection.
+    fn stretched(in_order: bool) -> Client {
+        let builder = Client::builder().endpoints(["127.0.0.1:1", "127.0.0.1:2"]).in_order(in_order);
+        let client = builder.connect_lazy().expect("addresses");
+        for (endpoint, took_ms) in client.known_endpoints().iter().zip([80, 1]) {
+            for _ in 0..3 {
+                endpoint.note_round_trip(Duration::from_millis(took_ms));
+            }
+        }
+        client
+    }
+
+    #[tokio::test]
+    async fn a_request_stays_near_unless_the_user_has_chosen_the_order() {
+        let chosen = |client: Client| client.choose_endpoint(Op::Read, None, 0, &Tries::default());
+        assert_eq!(&*chosen(stretched(false)).address, "127.0.0.1:2");
+        assert_eq!(&*chosen(stretched(true)).address, "127.0.0.1:1");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hedge_waits_for_two_more_round_trips_to_the_farthest_node() {
+        let client = stretched(false);
+        let endpoints = client.known_endpoints();
+        let sent = Instant::now();
+        let patience = Duration::from_millis(75);
+        let allow = || client.allow_hedge(&endpoints[1], &endpoints[0], sent, Hedging::new(patience, 0));
+        tokio::time::advance(patience).await;
+        assert_eq!(allow(), Err(Duration::from_millis(160)));
+        tokio::time::advance(Duration::from_millis(160)).await;
+        assert_eq!(allow(), Ok(()));
     }
 }

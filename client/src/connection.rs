@@ -152,6 +152,13 @@ impl Connection {
             Err(_) => Err(Error::no_answer(address, Op::Read)),
         }
     }
+
+    /// How long the node takes to answer a probe. `None` if it refuses it, or does not answer within `limit`.
+    pub async fn round_trip(&self, limit: Duration) -> Option<Duration> {
+        let began = Instant::now();
+        timeout_at(began + limit, identify(self.channel.clone(), &self.state.login)).await.ok()?.ok()?;
+        Some(began.elapsed())
+    }
 }
 
 /// Whether a call is not allowed at all, as a proxy in front of the node may decide.

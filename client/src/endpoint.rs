@@ -18,6 +18,7 @@ use tonic::transport;
 
 use crate::connection::{Connection, PING_AFTER, SILENCE_LIMIT};
 use crate::credentials::Login;
+use crate::distance::RoundTrips;
 use crate::error::{Cause, Code, Error, Reached, message_with_causes};
 use crate::proto::ClockReading;
 use crate::proto::liveness::PING_TIMEOUT;
@@ -55,6 +56,8 @@ pub struct Endpoint {
     /// The name whose lookup has brought the address, or else the address. The certificate of the node must have it.
     pub name: Arc<str>,
     pub traffic: Arc<Traffic>,
+    /// The task that measures the distance holds this lock, so there is only one.
+    pub measuring: Arc<tokio::sync::Mutex<()>>,
     /// Whether the user named this endpoint. Other endpoints were reported by the cluster, or found by a lookup.
     pub is_configured: bool,
     pub(crate) login: Arc<Login>,
@@ -87,6 +90,7 @@ struct State {
     clock: Option<HeardClock>,
     /// When the node last answered a request.
     answered_at: Option<Instant>,
+    round_trips: RoundTrips,
 }
 
 /// The clock of the node as it was in one of its answers.
@@ -164,6 +168,7 @@ impl Endpoint {
             address: address.into(),
             name: name.into(),
             traffic: Arc::default(),
+            measuring: Arc::default(),
             is_configured,
             login: login.clone(),
             silence_limit: SILENCE_LIMIT,
@@ -228,6 +233,18 @@ impl Endpoint {
                 }
             }
         });
+    }
+
+    /// `None` while it is unknown.
+    pub fn distance(&self) -> Option<Duration> {
+        self.state().round_trips.distance()
+    }
+
+    /// Notes how long a probe has taken. Returns the pause before the next one, or `None` if no more are needed.
+    pub fn note_round_trip(&self, took: Duration) -> Option<Duration> {
+        let mut state = self.state();
+        state.round_trips.add(took);
+        state.round_trips.pause()
     }
 
     /// Changes the state, and reports it if that makes the node go down or come back.
@@ -389,7 +406,7 @@ impl Endpoint {
         Error { cause, ..Error::unreachable(format!("{}: {message}; nothing was sent", self.address)) }
     }
 
-    fn open_connection(&self) -> Option<Connection> {
+    pub fn open_connection(&self) -> Option<Connection> {
         self.state().connection.clone().filter(Connection::is_usable)
     }
 }

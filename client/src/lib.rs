@@ -134,6 +134,7 @@ mod copies;
 mod covering;
 mod credentials;
 mod directory;
+mod distance;
 mod endpoint;
 mod error;
 mod hedge;

@@ -1,4 +1,4 @@
-//! Keeps the endpoints of a client up to date: it looks names up and probes nodes in the background.
+//! Keeps the endpoints of a client up to date: it looks names up, probes nodes and measures their distances in the background.
 //!
 //! Invariants:
 //! 1. No request waits for this work.
@@ -92,6 +92,9 @@ impl Nodes {
         self.change(|directory| directory.set_members(members));
         self.begin_rounds();
         self.round();
+        for endpoint in self.usable().iter() {
+            self.measure(endpoint);
+        }
     }
 
     /// Must be called after a failure or a silence was noted in the endpoint.
@@ -199,6 +202,32 @@ impl Nodes {
                 nodes.change(Directory::update);
             } else if was_healthy && !works {
                 nodes.note_trouble(&endpoint);
+            }
+            if works {
+                nodes.measure(&endpoint);
+            }
+        });
+    }
+
+    /// Measures the distance in the background, until the endpoint proves near or fails to answer. This makes no connection, and does
+    /// not change the endpoint's health.
+    fn measure(self: &Arc<Nodes>, endpoint: &Arc<Endpoint>) {
+        if endpoint.distance() == Some(Duration::ZERO) {
+            return;
+        }
+        let Ok(measuring) = endpoint.measuring.clone().try_lock_owned() else { return };
+        let nodes = Arc::downgrade(self);
+        // The task must not keep the connection of an endpoint that the client has forgotten.
+        let endpoint = Arc::downgrade(endpoint);
+        tokio::spawn(async move {
+            let _measuring = measuring;
+            while nodes.strong_count() > 0
+                && let Some(connection) = endpoint.upgrade().and_then(|endpoint| endpoint.open_connection())
+                && let Some(took) = connection.round_trip(PROBE_TIMEOUT).await
+                && let Some(pause) = endpoint.upgrade().and_then(|endpoint| endpoint.note_round_trip(took))
+            {
+                drop(connection);
+                sleep(pause).await;
             }
         });
     }

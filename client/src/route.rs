@@ -11,11 +11,13 @@
 //! 1. An endpoint that is known to be unreachable is chosen only if all endpoints are.
 //! 2. Among the others, the endpoint that this request has tried least comes first. So a retry goes to
 //!    another endpoint if there is one.
-//! 3. Among endpoints that are equally healthy and were tried equally often, one with an open connection
-//!    comes first. So a request does not wait for a new connection without need.
+//! 3. Among endpoints that are equally healthy and were tried equally often, the far ones come last (`distance.rs`).
+//! 4. After that, one with an open connection comes first. So a request does not wait for a new connection without need.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use crate::distance::is_far;
 use crate::proto;
 
 /// The keyspace of a request that names none.
@@ -181,15 +183,29 @@ pub struct Candidate {
 /// `turn` is a number that grows with each request. It spreads requests over endpoints that are otherwise
 /// equal.
 pub fn pick(candidates: &[Candidate], turn: usize) -> Option<usize> {
+    pick_near(candidates, |_| None, turn)
+}
+
+/// Does the same as [`pick`], but knows the distance of the candidate at each index.
+pub(crate) fn pick_near(
+    candidates: &[Candidate],
+    distance: impl Fn(usize) -> Option<Duration>,
+    turn: usize,
+) -> Option<usize> {
     let count = candidates.len();
+    let standing = |index: &usize| {
+        let candidate = &candidates[*index];
+        (candidate.health == Health::Unreachable, candidate.tries, candidate.health)
+    };
+    let best_standing = (0..count).map(|index| standing(&index)).min()?;
+    let best = (0..count).filter(|index| standing(index) == best_standing);
+    let nearest = best.clone().filter_map(&distance).min();
     // Candidates are compared by these values, in this order. The first difference decides, and the smaller
     // value wins.
     let order = |index: &usize| {
         let candidate = &candidates[*index];
         (
-            candidate.health == Health::Unreachable,
-            candidate.tries,
-            candidate.health,
+            is_far(distance(*index), nearest),
             !candidate.is_connected,
             // An address that the cluster reported may not be reachable from this client's network.
             !candidate.is_connected && !candidate.is_configured,
@@ -197,7 +213,7 @@ pub fn pick(candidates: &[Candidate], turn: usize) -> Option<usize> {
             (index + count - turn % count) % count,
         )
     };
-    (0..count).min_by_key(order)
+    best.min_by_key(order)
 }
 
 #[cfg(test)]
@@ -287,6 +303,32 @@ mod tests {
         assert_eq!(pick(&[unreachable, Candidate { tries: 1, ..unreachable }], 1), Some(0));
         let degraded_home = Candidate { health: Health::Degraded, home_rank: Some(0), ..OPEN };
         assert_eq!(pick(&[degraded_home, OPEN], 0), Some(1));
+    }
+
+    /// The candidates that get the requests of all turns, if they are so many milliseconds away.
+    fn picked(candidates: [Candidate; 3], distances_ms: [Option<u64>; 3]) -> Vec<usize> {
+        let distance = |index: usize| distances_ms[index].map(Duration::from_millis);
+        let mut picked = Vec::from_iter((0..3).filter_map(|turn| pick_near(&candidates, distance, turn)));
+        picked.sort_unstable();
+        picked.dedup();
+        picked
+    }
+
+    #[test]
+    fn a_far_endpoint_is_chosen_only_if_the_nearer_ones_have_failed() {
+        let world = [Some(150), Some(80), Some(0)];
+        let home = Candidate { home_rank: Some(0), ..OPEN };
+        assert_eq!(picked([home, OPEN, OPEN], world), [2]);
+        assert_eq!(picked([home, OPEN, Candidate { is_connected: false, ..OPEN }], world), [2]);
+        assert_eq!(picked([home, OPEN, Candidate { tries: 1, ..OPEN }], world), [1]);
+        let degraded = Candidate { health: Health::Degraded, ..OPEN };
+        assert_eq!(picked([OPEN, degraded, degraded], world), [0]);
+    }
+
+    #[test]
+    fn endpoints_at_a_similar_or_unknown_distance_take_turns() {
+        assert_eq!(picked([OPEN; 3], [Some(30), Some(36), Some(31)]), [0, 1, 2]);
+        assert_eq!(picked([OPEN; 3], [Some(30), None, Some(80)]), [0, 1]);
     }
 
     #[test]
