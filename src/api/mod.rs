@@ -223,6 +223,7 @@ pub trait SiteHandler: Guarded {
 /// Serves Redis clients.
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
+    /// Distant members of other zones are left out.
     fn redis_nodes(&self) -> Vec<(NodeId, String)>;
     /// Reads keys like [`KvHandler::transact_get`], and may keep others from writing them if the cluster has level 14. Values
     /// that are held count only if [`RedisHandler::transact_held`] is then applied.

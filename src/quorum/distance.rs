@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::ring::member::Member;
 use crate::types::ids::NodeId;
 
 /// A shorter round trip costs no more than a sync, so it is not worth a detour or a rival coordinator.
@@ -63,6 +64,13 @@ impl Distances {
     pub fn farthest(&self, nodes: &[NodeId]) -> Duration {
         nodes.iter().map(|node| self.of(*node)).max().unwrap_or_default()
     }
+
+    /// The members in the zone of this node, and the near ones of other zones. A zone may be only a rack, or a single node.
+    pub fn neighbours(&self, me: NodeId, members: &[Member]) -> Vec<NodeId> {
+        let own_zone = members.iter().find(|member| member.id == me).map(|member| &member.zone);
+        let is_neighbour = |member: &&Member| Some(&member.zone) == own_zone || self.of(member.id).is_zero();
+        members.iter().filter(is_neighbour).map(|member| member.id).collect()
+    }
 }
 
 #[cfg(test)]
@@ -80,6 +88,24 @@ mod tests {
         assert_eq!([after(2, 50), after(1, 1)], [None, Some(ms(1))]);
         assert_eq!([after(WINDOW, 80), after(WINDOW, 80)], [Some(ms(1)), Some(ms(80))]);
         assert_eq!(after(1, 12), Some(ms(12)));
+    }
+
+    #[test]
+    fn only_a_distant_node_of_another_zone_is_no_neighbour() {
+        let nodes = [1, 2, 3, 4].map(NodeId);
+        let member = |(id, zone): (NodeId, &str)| Member {
+            id,
+            name: String::new(),
+            zone: zone.into(),
+            weight: 1,
+            address: String::new(),
+        };
+        let members = Vec::from_iter(nodes.into_iter().zip(["a", "a", "b", "c"]).map(member));
+        let mut distances = Distances::default();
+        assert_eq!(distances.neighbours(nodes[0], &members), nodes, "the zones are racks");
+        distances.set(nodes[1], NEAR, NEAR);
+        distances.set(nodes[3], NEAR, NEAR);
+        assert_eq!(distances.neighbours(nodes[0], &members), nodes[..3]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! mode changes no other command: a cluster also has `SELECT`, and `MGET` over any keys.
 //!
 //! To cluster clients, each node that answers is a master with an equal share of the slots. Any node serves any key, so the shares
-//! only spread the load, and no node answers `MOVED`.
+//! only spread the load, and no node answers `MOVED`. Distant nodes of other zones are not named, so that a client stays in its region.
 
 use std::ops::RangeInclusive;
 

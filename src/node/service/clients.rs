@@ -282,11 +282,9 @@ impl RedisHandler for NodeService {
 
     fn redis_nodes(&self) -> Vec<(NodeId, String)> {
         let map = self.maps.current();
-        let others = map
-            .layout
-            .members
-            .iter()
-            .filter_map(|member| Some((member.id, self.coordinator.links.redis_address(member.id)?)));
+        let links = &self.coordinator.links;
+        let neighbours = links.distances().neighbours(self.coordinator.me, &map.layout.members);
+        let others = neighbours.into_iter().filter_map(|node| Some((node, links.redis_address(node)?)));
         [(self.coordinator.me, self.redis_address.clone())].into_iter().chain(others).collect()
     }
 }
