@@ -15,11 +15,11 @@ use std::time::Duration;
 const NEAR: Duration = Duration::from_millis(4);
 /// So many of the latest round trips count.
 const WINDOW: usize = 60;
-/// A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and so many
-/// of the shortest one would fill [`SAMPLED_MIN`].
+/// A busy machine can delay many probes in a row, but not evenly. So the distance is unknown unless this many round trips are at most
+/// a quarter longer than the shortest one, and their number times the shortest one reaches [`SAMPLED_MIN`].
 const SAMPLES_MIN: u32 = 3;
 const SAMPLED_MIN: Duration = Duration::from_millis(200);
-/// The pause between two probes of an endpoint that has a distance.
+/// The pause between two probes of an endpoint that has a distance, or a full window.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
 const _: () = assert!(NEAR.as_millis() * WINDOW as u128 >= SAMPLED_MIN.as_millis());
@@ -42,7 +42,8 @@ impl RoundTrips {
         }
         let shortest = self.latest.iter().copied().fold(took, Duration::min);
         self.latest.push_back(took);
-        let count = u32::try_from(self.latest.len()).unwrap_or(u32::MAX);
+        let similar = self.latest.iter().filter(|trip| **trip <= shortest + shortest / 4);
+        let count = u32::try_from(similar.count()).unwrap_or(u32::MAX);
         self.distance = (count >= SAMPLES_MIN && shortest * count >= SAMPLED_MIN).then_some(shortest);
     }
 
@@ -54,9 +55,9 @@ impl RoundTrips {
     /// The pause before the next probe, or `None` if no more are needed.
     pub fn pause(&self) -> Option<Duration> {
         match self.distance {
-            None => Some(Duration::ZERO),
+            None if self.latest.len() < WINDOW => Some(Duration::ZERO),
             Some(Duration::ZERO) => None,
-            Some(_) => Some(MEASURE_EVERY),
+            None | Some(_) => Some(MEASURE_EVERY),
         }
     }
 }
@@ -81,8 +82,17 @@ mod tests {
     fn a_busy_time_adds_no_distance_but_a_new_route_does() {
         let trips = &mut RoundTrips::default();
         assert_eq!((after(trips, 2, 300), trips.pause()), (None, Some(Duration::ZERO)));
-        assert_eq!((after(trips, 1, 80), trips.pause()), (Some(80), Some(MEASURE_EVERY)));
-        assert_eq!([after(trips, WINDOW - 1, 150), after(trips, 1, 150)], [Some(80), Some(150)]);
+        assert_eq!((after(trips, 3, 80), trips.pause()), (Some(80), Some(MEASURE_EVERY)));
+        assert_eq!([after(trips, WINDOW - 3, 150), after(trips, 3, 150)], [Some(80), Some(150)]);
+    }
+
+    #[test]
+    fn uneven_round_trips_show_no_distance() {
+        let trips = &mut RoundTrips::default();
+        for step in 0..100 {
+            assert_eq!(after(trips, 1, 8 + step % 40), None);
+        }
+        assert_eq!(trips.pause(), Some(MEASURE_EVERY));
     }
 
     #[test]

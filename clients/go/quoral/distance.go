@@ -19,10 +19,10 @@ const (
 	near = 4 * time.Millisecond
 	// So many of the latest round trips count.
 	tripsKept = 60
-	// A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and
-	// so many of the shortest one would fill this time.
+	// A busy machine can delay many probes in a row, but not evenly. So the distance is unknown unless this many round trips
+	// are at most a quarter longer than the shortest one, and their number times the shortest one reaches this time.
 	samplesMin, sampledMin = 3, 200 * time.Millisecond
-	// The pause between two probes of a node that has a distance.
+	// The pause between two probes of a node that has a distance, or all of tripsKept.
 	measureEvery = time.Second
 )
 
@@ -41,9 +41,17 @@ func (r *roundTrips) with(took time.Duration) *roundTrips {
 		return &roundTrips{isKnown: true}
 	}
 	latest := append([]time.Duration{took}, r.latest[:min(len(r.latest), tripsKept-1)]...)
-	shortest := slices.Min(latest)
-	return &roundTrips{latest, shortest, len(latest) >= samplesMin && time.Duration(len(latest))*shortest >= sampledMin}
+	shortest, count := slices.Min(latest), 0
+	for _, trip := range latest {
+		if trip <= shortest+shortest/4 {
+			count++
+		}
+	}
+	return &roundTrips{latest, shortest, count >= samplesMin && time.Duration(count)*shortest >= sampledMin}
 }
+
+// isHurried says whether the next probe follows without a pause.
+func (r *roundTrips) isHurried() bool { return !r.isKnown && len(r.latest) < tripsKept }
 
 // isFar leaves a margin, so that the nodes of one distant data centre share the load.
 func (r *roundTrips) isFar(nearest time.Duration) bool {

@@ -18,7 +18,7 @@ func TestABusyTimeAddsNoDistanceButANewRouteDoes(t *testing.T) {
 		isKnown        bool
 	}{
 		{19, 10 * ms, 10 * ms, false}, {1, 10 * ms, 10 * ms, true},
-		{tripsKept - 1, 80 * ms, 10 * ms, true}, {1, 80 * ms, 80 * ms, true},
+		{tripsKept - 20, 80 * ms, 10 * ms, true}, {20, 80 * ms, 80 * ms, true},
 		{1, 3 * ms, 0, true}, {2 * tripsKept, 50 * ms, 0, true},
 	} {
 		for range step.count {
@@ -27,6 +27,18 @@ func TestABusyTimeAddsNoDistanceButANewRouteDoes(t *testing.T) {
 		if trips.shortest != step.shortest || trips.isKnown != step.isKnown {
 			t.Errorf("after %v: %v", step, trips)
 		}
+	}
+}
+
+func TestUnevenRoundTripsShowNoDistance(t *testing.T) {
+	trips := &roundTrips{}
+	for step := range time.Duration(100) {
+		if trips = trips.with((8 + step%40) * ms); trips.isKnown {
+			t.Fatal(trips)
+		}
+	}
+	if trips.isHurried() {
+		t.Error("the probes would never pause")
 	}
 }
 

@@ -131,7 +131,7 @@ func (n *node) monitor() {
 				longest = 5 * time.Second
 			}
 			again, failures = time.After(randomWait(100*time.Millisecond, longest, failures)), failures+1
-		} else if failures = 0; isMeasuring && !trips.isKnown {
+		} else if failures = 0; isMeasuring && trips.isHurried() {
 			continue
 		} else if isMeasuring {
 			again = time.After(measureEvery)

@@ -12,13 +12,13 @@ const NEAR_MS = 4;
 /** So many of the latest round trips count. */
 const WINDOW = 60;
 /**
- * A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and so many of
- * the shortest one would fill `SAMPLED_MIN_MS`.
+ * A busy machine can delay many probes in a row, but not evenly. So the distance is unknown unless this many round trips are at
+ * most a quarter longer than the shortest one, and their number times the shortest one reaches `SAMPLED_MIN_MS`.
  */
 const SAMPLES_MIN = 3;
 const SAMPLED_MIN_MS = 200;
 
-/** The pause between two probes of a node that has a distance. */
+/** The pause between two probes of a node that has a distance, or a full window. */
 export const MEASURE_EVERY_MS = 1_000;
 
 export class RoundTrips {
@@ -30,14 +30,19 @@ export class RoundTrips {
     return this.#distanceMs;
   }
 
+  /** Whether the next probe follows without a pause. */
+  get isHurried(): boolean {
+    return this.#distanceMs === undefined && this.#latestMs.length < WINDOW;
+  }
+
   add(ms: number): void {
     if (ms < NEAR_MS || this.#distanceMs === 0) {
       this.#distanceMs = 0;
       return;
     }
     this.#latestMs = [...this.#latestMs, ms].slice(-WINDOW);
-    const count = this.#latestMs.length;
     const shortest = Math.min(...this.#latestMs);
+    const count = this.#latestMs.filter((trip) => trip <= 1.25 * shortest).length;
     this.#distanceMs = count >= SAMPLES_MIN && count * shortest >= SAMPLED_MIN_MS ? shortest : undefined;
   }
 

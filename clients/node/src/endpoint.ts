@@ -186,7 +186,7 @@ export class Endpoint {
         const began = performance.now();
         await this.#ask(connection);
         this.roundTrips.add(performance.now() - began);
-        if (this.roundTrips.distanceMs) await sleep(MEASURE_EVERY_MS, undefined, { ref: false });
+        if (!this.roundTrips.isHurried) await sleep(MEASURE_EVERY_MS, undefined, { ref: false });
       }
     } catch {
       // The distance stays as it is until the node is identified again.

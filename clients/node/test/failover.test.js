@@ -50,9 +50,18 @@ test('a busy time adds no distance, but a new route does', () => {
     for (let done = 0; done < count; done++) trips.add(ms);
     return trips.distanceMs;
   };
-  assert.deepEqual([after(19, 10), trips.isFar(0), after(1, 10), after(59, 36), after(1, 36)], [undefined, false, 10, 10, 36]);
+  assert.deepEqual([after(19, 10), trips.isFar(0), after(1, 10), after(40, 36), after(20, 36)], [undefined, false, 10, 10, 36]);
   assert.deepEqual([trips.isFar(30), trips.isFar(12)], [false, true]);
   assert.deepEqual([after(1, 3), after(120, 50)], [0, 0]);
+});
+
+test('uneven round trips show no distance', () => {
+  const trips = new RoundTrips();
+  for (let step = 0; step < 100; step++) {
+    trips.add(8 + (step % 40));
+    assert.equal(trips.distanceMs, undefined);
+  }
+  assert.equal(trips.isHurried, false);
 });
 
 test('a far node is asked only while the near one hangs', async (t) => {

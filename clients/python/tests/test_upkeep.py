@@ -130,11 +130,18 @@ class DistanceTest(unittest.TestCase):
 
     def test_a_busy_time_adds_no_distance_but_a_new_route_does(self) -> None:
         trips = RoundTrips()
-        steps = (19, 0.01, None), (2, 0.01, 0.01), (WINDOW - 1, 0.08, 0.01), (1, 0.08, 0.08), (1, 0.003, 0), (99, 1, 0)
-        for count, took, distance in steps:
+        steps = (19, 0.01, None), (2, 0.01, 0.01), (WINDOW - 21, 0.08, 0.01), (21, 0.08, 0.08), (1, 0.003, 0)
+        for count, took, distance in *steps, (99, 1, 0):
             for _ in range(count):
                 trips.add(took)
             self.assertEqual(trips.distance, distance, (count, took))
+
+    def test_uneven_round_trips_show_no_distance(self) -> None:
+        trips = RoundTrips()
+        for step in range(100):
+            trips.add((8 + step % 40) / 1000)
+            self.assertIsNone(trips.distance)
+        self.assertEqual(trips.pause(), MEASURE_EVERY)
 
     def test_a_far_suspect_has_time_for_its_answer(self) -> None:
         self.begin(0.22, 0.001)

@@ -16,11 +16,12 @@ from collections import deque
 NEAR = 0.004
 #: So many of the latest round trips count.
 WINDOW = 60
-#: A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and
-#: so many of the shortest one would fill `SAMPLED_MIN` seconds.
+#: A busy machine can delay many probes in a row, but not evenly. So the distance is unknown unless this many round
+#: trips are at most a quarter longer than the shortest one, and their number times the shortest one reaches
+#: `SAMPLED_MIN` seconds.
 SAMPLES_MIN = 3
 SAMPLED_MIN = 0.2
-#: Seconds between two probes of an endpoint that has a distance.
+#: Seconds between two probes of an endpoint that has a distance, or a full window.
 MEASURE_EVERY = 1.0
 
 
@@ -37,8 +38,15 @@ class RoundTrips:
             self.distance = 0.0
             return
         self._latest.append(took)
-        count, shortest = len(self._latest), min(self._latest)
+        shortest = min(self._latest)
+        count = sum(trip <= 1.25 * shortest for trip in self._latest)
         self.distance = shortest if count >= SAMPLES_MIN and count * shortest >= SAMPLED_MIN else None
+
+    def pause(self) -> float | None:
+        """Seconds before the next probe, or None if no more are needed."""
+        if self.distance == 0:
+            return None
+        return 0.0 if self.distance is None and len(self._latest) < WINDOW else MEASURE_EVERY
 
 
 def is_far(distance: float, nearest: float) -> bool:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from ._decide import HEDGE_AFTER, Endpoints
 from ._directory import Directory
-from ._distance import MEASURE_EVERY, RoundTrips
+from ._distance import RoundTrips
 
 #: Seconds between two rounds of lookups and probes after a node has gone down.
 ROUND_MIN = 0.5
@@ -152,11 +152,11 @@ class Upkeep:
         self._plan_measuring(endpoint, now)
 
     def _plan_measuring(self, endpoint: int, now: float) -> None:
-        distance = self._endpoints.distances.get(endpoint)
-        if distance == 0:
+        pause = self._round_trips.get(endpoint, RoundTrips()).pause()
+        if pause is None:
             self._measure_at.pop(endpoint, None)
         else:
-            self._measure_at[endpoint] = now if distance is None else now + MEASURE_EVERY
+            self._measure_at[endpoint] = now + pause
 
     def work(self, now: float) -> Work:
         """The caller must report the end of each lookup and probe, and then call this again."""

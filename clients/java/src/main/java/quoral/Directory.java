@@ -28,7 +28,7 @@ final class Directory {
   private static final long TICK_NANOS = TimeUnit.MILLISECONDS.toNanos(500);
   /** A little less than a tick, so that work is due at each one. */
   private static final long URGENT_NANOS = TimeUnit.MILLISECONDS.toNanos(400);
-  /** A little less than two ticks, so that a node with a distance is probed once a second. */
+  /** A little less than two ticks, so that a node that may be far is probed once a second. */
   private static final long MEASURE_NANOS = TimeUnit.MILLISECONDS.toNanos(900);
   /** For addresses that have never answered, such as those behind NAT. */
   private static final long RELAXED_NANOS = TimeUnit.SECONDS.toNanos(5);

@@ -233,15 +233,24 @@ final class Node {
   }
 
   private CompletableFuture<IdentifyResponse> askForIds(Deadline deadline) {
-    return start(ClusterGrpc.getIdentifyMethod(), IdentifyRequest.getDefaultInstance(), deadline).next()
+    return timed(ClusterGrpc.getIdentifyMethod(), IdentifyRequest.getDefaultInstance(), deadline)
         .exceptionallyCompose(error -> {
           if (Status.fromThrowable(error).getCode() != Status.Code.UNIMPLEMENTED) {
             return CompletableFuture.failedFuture(error);
           }
           // A node of release 0.1.0 tells its cluster only here.
-          return start(ClusterGrpc.getLayoutMethod(), LayoutRequest.getDefaultInstance(), deadline).next()
+          return timed(ClusterGrpc.getLayoutMethod(), LayoutRequest.getDefaultInstance(), deadline)
               .thenApply(layout -> IdentifyResponse.newBuilder().setClusterId(layout.getClusterId()).build());
         });
+  }
+
+  /** Notes the round trip of only the call. On a busy machine, the waits for threads around it would make a near node seem far. */
+  private <Q, A> CompletableFuture<A> timed(MethodDescriptor<Q, A> method, Q request, Deadline deadline) {
+    long began = System.nanoTime();
+    return start(method, request, deadline).next().thenApply(answer -> {
+      roundTrips.add(System.nanoTime() - began);
+      return answer;
+    });
   }
 
   private Void probed(Throwable error) {
@@ -260,10 +269,8 @@ final class Node {
     hasBeenUp = true;
     become(State.UP, "");
     if (isConnected) {
-      long took = System.nanoTime() - probedAt;
-      pulse.answeredAfter(took);
-      roundTrips.add(took);
-      if (roundTrips.distanceNanos() == RoundTrips.UNKNOWN) {
+      pulse.answeredAfter(System.nanoTime() - probedAt);
+      if (roundTrips.isHurried()) {
         probe();
       }
     } else {

@@ -24,8 +24,8 @@ final class RoundTrips {
   /** So many of the latest round trips count. */
   private static final int WINDOW = 60;
   /**
-   * A busy machine delays several probes in a row. So the distance is unknown until there are this many round trips, and so
-   * many of the shortest one would fill {@link #SAMPLED_MIN_NANOS}.
+   * A busy machine can delay many probes in a row, but not evenly. So the distance is unknown unless this many round trips are
+   * at most a quarter longer than the shortest one, and their number times the shortest one reaches {@link #SAMPLED_MIN_NANOS}.
    */
   private static final int SAMPLES_MIN = 3;
   private static final long SAMPLED_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
@@ -43,7 +43,13 @@ final class RoundTrips {
     }
     latest.addLast(nanos);
     long shortest = Collections.min(latest);
-    distance.set(latest.size() >= SAMPLES_MIN && latest.size() * shortest >= SAMPLED_MIN_NANOS ? shortest : UNKNOWN);
+    long count = latest.stream().filter(trip -> trip <= shortest + shortest / 4).count();
+    distance.set(count >= SAMPLES_MIN && count * shortest >= SAMPLED_MIN_NANOS ? shortest : UNKNOWN);
+  }
+
+  /** Whether the next probe follows without a pause. */
+  synchronized boolean isHurried() {
+    return distance.get() == UNKNOWN && latest.size() < WINDOW;
   }
 
   long distanceNanos() {

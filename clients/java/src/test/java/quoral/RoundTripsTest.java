@@ -23,10 +23,18 @@ class RoundTripsTest {
   void aBusyTimeAddsNoDistanceButANewRouteDoes() {
     assertEquals(RoundTrips.UNKNOWN, after(19, 10 * MS));
     assertEquals(10 * MS, after(1, 10 * MS));
-    assertEquals(10 * MS, after(59, 80 * MS));
-    assertEquals(80 * MS, after(1, 80 * MS));
+    assertEquals(10 * MS, after(40, 80 * MS));
+    assertEquals(80 * MS, after(20, 80 * MS));
     assertEquals(0, after(1, 3 * MS));
     assertEquals(0, after(120, 50 * MS));
+  }
+
+  @Test
+  void unevenRoundTripsShowNoDistance() {
+    for (int step = 0; step < 100; step++) {
+      assertEquals(RoundTrips.UNKNOWN, after(1, (8 + step % 40) * MS));
+    }
+    assertFalse(trips.isHurried());
   }
 
   @Test
