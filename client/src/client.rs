@@ -27,13 +27,13 @@ use crate::connection::Connection;
 use crate::credentials::Login;
 use crate::endpoint::Endpoint;
 use crate::error::{Error, FailedAttempts, Reached};
-use crate::hedge::{Hedged, Hedging, Silence, hedge};
+use crate::hedge::{Hedged, Hedging, hedge};
 use crate::identity::KnownCluster;
 use crate::nodes::Nodes;
 use crate::op::Op;
 use crate::proto;
 use crate::retry::{Budget, Decision, RequestState, RetryPolicy, decide, has_time_for_attempt, is_node_gone};
-use crate::route::{Candidate, Health, RoutingKey, RoutingTable, pick_near};
+use crate::route::{RoutingKey, RoutingTable};
 use crate::streams::{StreamError, Streams};
 use crate::tries::Tries;
 
@@ -204,7 +204,11 @@ impl Client {
         self.nodes().usable()
     }
 
-    fn table(&self) -> Arc<RoutingTable> {
+    pub(crate) fn budget(&self) -> MutexGuard<'_, Budget> {
+        lock(&self.shared.budget)
+    }
+
+    pub(crate) fn table(&self) -> Arc<RoutingTable> {
         self.shared.table.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -275,7 +279,7 @@ impl Client {
         send: SendAttempt<'_>,
     ) -> Result<Answered<()>, Error> {
         let time_total = deadline.saturating_duration_since(Instant::now());
-        lock(&self.shared.budget).earn();
+        self.budget().earn();
         self.refresh_if_due();
         let turn = self.next_turn();
         let mut tries = Tries::default();
@@ -365,7 +369,7 @@ impl Client {
                 _ if !has_untried_endpoint && failed.trusts_no_node() => {
                     return Err(failed.into_error(attempts));
                 }
-                Decision::Again { after, costs } if !costs || lock(&self.shared.budget).spend() => {
+                Decision::Again { after, costs } if !costs || self.budget().spend() => {
                     tracing::debug!(node = &*endpoint.address, ?code, "a request is sent again");
                     sleep(after).await;
                 }
@@ -374,89 +378,8 @@ impl Client {
         }
     }
 
-    /// Decides whether a request that was `sent` to the `first` endpoint may go to the `other` one too. If the hedge is not free,
-    /// this takes one retry from the budget. If there may be no hedge now, the error is the time after which to decide again.
-    fn allow_hedge(
-        &self,
-        first: &Endpoint,
-        other: &Endpoint,
-        sent: Instant,
-        Hedging { patience, is_large }: Hedging,
-    ) -> Result<(), Duration> {
-        let now = Instant::now();
-        // The first node may be far, or may wait for a far replica.
-        let farthest = self.known_endpoints().iter().filter_map(|endpoint| endpoint.distance()).max();
-        let due = sent + patience + 2 * farthest.unwrap_or_default();
-        if now < due {
-            return Err(due - now);
-        }
-        let since = first.answered_at().map_or(sent, |at| at.max(sent));
-        let silence =
-            Silence { patience, length: now - since, has_other_answered: other.answered_at() > Some(since) };
-        if first.traffic.is_moving(sent, is_large, first.answered_at(), now) {
-            return Err(patience.max(Duration::from_millis(1)));
-        }
-        let is_useful = other.address != first.address && other.health(now) == Health::Healthy;
-        if !is_useful {
-            // The name of the silent node may have other addresses.
-            self.nodes().begin_rounds();
-        } else if silence.is_hedge_free() || lock(&self.shared.budget).spend_on_hedge() {
-            tracing::debug!(node = &*first.address, "a request is also sent to another node");
-            return Ok(());
-        }
-        Err(silence.next_decision())
-    }
-
     pub(crate) fn next_turn(&self) -> usize {
         if self.settings().in_order { 0 } else { self.shared.turn.fetch_add(1, Ordering::Relaxed) }
-    }
-
-    /// Chooses the endpoint for the next attempt.
-    pub(crate) fn choose_endpoint(
-        &self,
-        op: Op,
-        key: Option<RoutingKey<'_>>,
-        turn: usize,
-        tries: &Tries,
-    ) -> Arc<Endpoint> {
-        let now = Instant::now();
-        let endpoints = self.known_endpoints();
-        let table = self.table();
-        let mut homes = key.map(|key| table.home_addresses(key)).unwrap_or_default();
-        if op == Op::Read && !homes.is_empty() {
-            // Reads take turns among the home replicas. Writes all prefer the first one.
-            let first = turn % homes.len();
-            homes.rotate_left(first);
-        }
-        let candidate = |endpoint: &Arc<Endpoint>| Candidate {
-            health: endpoint.health(now),
-            tries: tries.of(endpoint),
-            is_connected: endpoint.is_connected(),
-            is_configured: endpoint.is_configured,
-            home_rank: endpoint.rank_in(&homes),
-        };
-        let candidates: Vec<Candidate> = endpoints.iter().map(candidate).collect();
-        for (endpoint, candidate) in endpoints.iter().zip(&candidates) {
-            let is_home = candidate.home_rank.is_some();
-            if is_home && !candidate.is_connected && candidate.health == Health::Healthy {
-                // This request does not wait for the connection, but the next ones can use it.
-                self.nodes().probe(endpoint);
-            }
-        }
-        // An order that the user has chosen counts more than the distances.
-        let distance =
-            |index: usize| if self.settings().in_order { None } else { endpoints[index].distance() };
-        // There is always a candidate, by invariant 3.
-        endpoints[pick_near(&candidates, distance, turn).unwrap_or(0)].clone()
-    }
-
-    /// Whether an endpoint is left that was tried less often than another and is not known to be unreachable.
-    pub(crate) fn has_untried_endpoint(&self, tries: &Tries) -> bool {
-        let now = Instant::now();
-        let round = tries.most();
-        let is_left =
-            |endpoint: &Arc<Endpoint>| tries.of(endpoint) < round && !endpoint.has_refused_lately(now);
-        self.known_endpoints().iter().any(is_left)
     }
 
     /// Sends a request once, to one endpoint.
@@ -602,42 +525,5 @@ impl Client {
         *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
         *lock(&self.shared.next_refresh) = Some(Instant::now() + lifetime);
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A client whose endpoints are 80 ms away and near. It makes no connection.
-    fn stretched(in_order: bool) -> Client {
-        let builder = Client::builder().endpoints(["127.0.0.1:1", "127.0.0.1:2"]).in_order(in_order);
-        let client = builder.connect_lazy().expect("addresses");
-        for (endpoint, took_ms) in client.known_endpoints().iter().zip([80, 1]) {
-            for _ in 0..3 {
-                endpoint.note_round_trip(Duration::from_millis(took_ms));
-            }
-        }
-        client
-    }
-
-    #[tokio::test]
-    async fn a_request_stays_near_unless_the_user_has_chosen_the_order() {
-        let chosen = |client: Client| client.choose_endpoint(Op::Read, None, 0, &Tries::default());
-        assert_eq!(&*chosen(stretched(false)).address, "127.0.0.1:2");
-        assert_eq!(&*chosen(stretched(true)).address, "127.0.0.1:1");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_hedge_waits_for_two_more_round_trips_to_the_farthest_node() {
-        let client = stretched(false);
-        let endpoints = client.known_endpoints();
-        let sent = Instant::now();
-        let patience = Duration::from_millis(75);
-        let allow = || client.allow_hedge(&endpoints[1], &endpoints[0], sent, Hedging::new(patience, 0));
-        tokio::time::advance(patience).await;
-        assert_eq!(allow(), Err(Duration::from_millis(160)));
-        tokio::time::advance(Duration::from_millis(160)).await;
-        assert_eq!(allow(), Ok(()));
     }
 }

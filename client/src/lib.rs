@@ -126,6 +126,7 @@ mod backup;
 mod batch;
 mod builder;
 mod call;
+mod choice;
 mod client;
 mod cluster;
 mod conditional;
