@@ -48,6 +48,8 @@ class Cluster:
     joiners: int = 0
     # It is added to the number of a node to make its id. Sites must not share ids.
     id_offset: int = 0
+    # The nodes take turns in so many zones.
+    zones: int = 1
     is_secure: bool = False
     # A secure cluster has a user, who may only read and write the keyspace `default`.
     token: str | None = None
@@ -81,9 +83,13 @@ class Cluster:
     def data(self, node: int) -> Path:
         return self.folder / f"n{node}"
 
+    def zone(self, node: int) -> str:
+        return f"z{node % self.zones}"
+
     def start(self, node: int) -> None:
         members = ", ".join(
-            f'{{ id = "{self.id_offset + k:016x}", name = "n{k}", address = "{self.address(k, self.peer_offset)}" }}'
+            f'{{ id = "{self.id_offset + k:016x}", name = "n{k}", zone = "{self.zone(k)}", '
+            f'address = "{self.address(k, self.peer_offset)}" }}'
             for k in self.first
         )
         bootstrap = f"nodes = [{members}]" if node in self.first else f'join = ["{self.address(1, 1)}"]'
@@ -98,6 +104,7 @@ class Cluster:
             [node]
             id = "{self.id_offset + node:016x}"
             name = "n{node}"
+            zone = "{self.zone(node)}"
             data_dir = "n{node}"
             [listen]
             client = "{self.address(node, 0)}"

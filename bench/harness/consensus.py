@@ -110,18 +110,20 @@ class Datagrams(asyncio.DatagramProtocol):
         self.transport.sendto(data, self.target)
 
 
-def delay_peers(cluster: Cluster) -> None:
-    """The nodes reach each other through proxies, and clients reach them directly."""
-    cluster.peer_offset = PROXY
-    loop = sites.start_proxy(cluster, PROXY, 1, ROUND_TRIP_SECONDS)
-
-    async def pass_gossip(node: int) -> None:
+def pass_gossip(cluster: Cluster, loop: asyncio.AbstractEventLoop) -> None:
+    async def listen(node: int) -> None:
         host, port = cluster.address(node, PROXY).split(":")
         protocol = Datagrams((host, int(port) - PROXY + 1))
         await loop.create_datagram_endpoint(lambda: protocol, (host, int(port)))
 
     for node in cluster.first:
-        asyncio.run_coroutine_threadsafe(pass_gossip(node), loop).result()
+        asyncio.run_coroutine_threadsafe(listen(node), loop).result()
+
+
+def delay_peers(cluster: Cluster) -> None:
+    """The nodes reach each other through proxies, and clients reach them directly."""
+    cluster.peer_offset = PROXY
+    pass_gossip(cluster, sites.start_proxy(cluster, PROXY, 1, ROUND_TRIP_SECONDS))
 
 
 def measure_latency(run: Run) -> None:

@@ -14,7 +14,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -31,7 +31,12 @@ PROBES = 10
 PROXY = 3
 
 
-async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter, delay: float) -> None:
+async def carry(
+    source: asyncio.StreamReader,
+    target: asyncio.StreamWriter,
+    delay: float,
+    count_bytes: Callable[[int], None] = lambda _: None,
+) -> None:
     """One direction of a connection. Reading goes on during the delay, so the throughput is not limited."""
     on_the_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(1024)
 
@@ -49,6 +54,7 @@ async def carry(source: asyncio.StreamReader, target: asyncio.StreamWriter, dela
         data = b"start"
         while data:
             data = await source.read(1 << 16)
+            count_bytes(len(data))
             await on_the_way.put((time.monotonic() + delay, data))
 
     await asyncio.gather(deliver(), receive())
