@@ -220,11 +220,19 @@ pub trait SiteHandler: Guarded {
     ) -> BoxFuture<'_, Result<WallMs, Failure>>;
 }
 
+/// A member that serves Redis clients.
+pub struct RedisNode {
+    pub id: NodeId,
+    /// As `host:port`.
+    pub address: String,
+    /// Whether it is in another zone, and distant from the node that answers.
+    pub is_far: bool,
+}
+
 /// Serves Redis clients.
 pub trait RedisHandler: KvHandler {
-    /// This node first, then the other members that answer and serve Redis clients, each with the `host:port` for them.
-    /// Distant members of other zones are left out.
-    fn redis_nodes(&self) -> Vec<(NodeId, String)>;
+    /// This node first, then the other members that answer and serve Redis clients.
+    fn redis_nodes(&self) -> Vec<RedisNode>;
     /// Reads keys like [`KvHandler::transact_get`], and may keep others from writing them if the cluster has level 14. Values
     /// that are held count only if [`RedisHandler::transact_held`] is then applied.
     fn hold_keys<'a>(

@@ -4,10 +4,12 @@
 //! mode changes no other command: a cluster also has `SELECT`, and `MGET` over any keys.
 //!
 //! To cluster clients, each node that answers is a master with an equal share of the slots. Any node serves any key, so the shares
-//! only spread the load, and no node answers `MOVED`. Distant nodes of other zones are not named, so that a client stays in its region.
+//! only spread the load, and no node answers `MOVED`. A distant node of another zone gets a single slot. So a client stays in its
+//! region, but knows where to go when that is lost.
 
 use std::ops::RangeInclusive;
 
+use crate::api::RedisNode;
 use bytes::Bytes;
 
 use super::catalog::{text, unsupported};
@@ -101,18 +103,25 @@ struct Master {
     is_me: bool,
 }
 
+/// Where the slots of the node at this position begin. Of `count` nodes, the first `near` ones share all that the others leave.
+fn first_slot(at: i64, near: i64, count: i64) -> i64 {
+    let shared = SLOTS - (count - near);
+    if at < near { at * shared / near } else { shared + at - near }
+}
+
 fn masters(scope: &Scope) -> Vec<Master> {
     let mut nodes = scope.server.node.redis_nodes();
-    let me = nodes.first().map(|(id, _)| *id);
-    nodes.sort();
+    let me = nodes.first().map(|node| node.id);
+    nodes.sort_by_key(|node| (node.is_far, node.id));
     let count = nodes.len() as i64;
-    let masters = nodes.into_iter().zip(0..).map(|((id, address), at)| {
+    let near = nodes.iter().filter(|node| !node.is_far).count() as i64;
+    let masters = nodes.into_iter().zip(0..).map(|(RedisNode { id, address, .. }, at)| {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
         Master {
             id: format!("{:040x}", id.0),
             host: host.trim_matches(['[', ']']).to_owned(),
             port: port.parse().unwrap_or(0),
-            slots: at * SLOTS / count..=(at + 1) * SLOTS / count - 1,
+            slots: first_slot(at, near, count)..=first_slot(at + 1, near, count) - 1,
             is_me: Some(id) == me,
         }
     });
@@ -161,5 +170,18 @@ pub fn cluster(scope: &Scope, args: &[Bytes]) -> Reply {
             .into(),
         ),
         _ => unsupported(&args[..2], "only CLUSTER SLOTS, SHARDS, NODES and INFO are"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_far_node_has_one_slot_and_the_near_ones_share_the_rest() {
+        let bounds = |near, count| Vec::from_iter((0..=count).map(|at| first_slot(at, near, count)));
+        assert_eq!(bounds(3, 3), [0, 5_461, 10_922, SLOTS]);
+        assert_eq!(bounds(1, 3), [0, 16_382, 16_383, SLOTS]);
+        assert_eq!(bounds(2, 4), [0, 8_191, 16_382, 16_383, SLOTS]);
     }
 }

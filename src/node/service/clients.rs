@@ -15,8 +15,8 @@ use crate::api::transaction::{
 };
 use crate::api::valid::Valid;
 use crate::api::{
-    GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, ScanPage, ScanRequest, WriteDone,
-    WriteRequest,
+    GetDone, GetRequest, Guarded, HeldAnswer, KvHandler, RedisHandler, RedisNode, ScanPage, ScanRequest,
+    WriteDone, WriteRequest,
 };
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Admitted;
@@ -32,7 +32,6 @@ use crate::security::login::Caller;
 use crate::telemetry::finished::Verb;
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Failure;
-use crate::types::ids::NodeId;
 use crate::types::limits::{BATCH_ANSWER_BYTES, TRANSACTION_WIDTH};
 use crate::types::policy::Durability;
 use crate::types::time::{ClockReading, Mono};
@@ -280,11 +279,13 @@ impl RedisHandler for NodeService {
         })
     }
 
-    fn redis_nodes(&self) -> Vec<(NodeId, String)> {
+    fn redis_nodes(&self) -> Vec<RedisNode> {
         let map = self.maps.current();
         let links = &self.coordinator.links;
         let neighbours = links.distances().neighbours(self.coordinator.me, &map.layout.members);
-        let others = neighbours.into_iter().filter_map(|node| Some((node, links.redis_address(node)?)));
-        [(self.coordinator.me, self.redis_address.clone())].into_iter().chain(others).collect()
+        let other =
+            |id| Some(RedisNode { id, address: links.redis_address(id)?, is_far: !neighbours.contains(&id) });
+        let me = RedisNode { id: self.coordinator.me, address: self.redis_address.clone(), is_far: false };
+        [me].into_iter().chain(map.layout.members.iter().filter_map(|member| other(member.id))).collect()
     }
 }
