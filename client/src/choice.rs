@@ -70,12 +70,13 @@ impl Client {
         first: &Endpoint,
         other: &Endpoint,
         sent: Instant,
+        time_total: Duration,
         Hedging { patience, is_large }: Hedging,
     ) -> Result<(), Duration> {
         let now = Instant::now();
         // The first node may be far, or may wait for a far replica.
         let farthest = self.known_endpoints().iter().filter_map(|endpoint| endpoint.distance()).max();
-        let due = sent + patience + 2 * farthest.unwrap_or_default();
+        let due = sent + patience + (2 * farthest.unwrap_or_default()).min(time_total / 3);
         if now < due {
             return Err(due - now);
         }
@@ -126,10 +127,14 @@ mod tests {
         let endpoints = client.known_endpoints();
         let sent = Instant::now();
         let patience = Duration::from_millis(75);
-        let allow = || client.allow_hedge(&endpoints[1], &endpoints[0], sent, Hedging::new(patience, 0));
+        let allow = |total_ms| {
+            let time_total = Duration::from_millis(total_ms);
+            client.allow_hedge(&endpoints[1], &endpoints[0], sent, time_total, Hedging::new(patience, 0))
+        };
         tokio::time::advance(patience).await;
-        assert_eq!(allow(), Err(Duration::from_millis(160)));
+        assert_eq!(allow(300), Err(Duration::from_millis(100)), "a third of a short timeout");
+        assert_eq!(allow(5_000), Err(Duration::from_millis(160)));
         tokio::time::advance(Duration::from_millis(160)).await;
-        assert_eq!(allow(), Ok(()));
+        assert_eq!(allow(5_000), Ok(()));
     }
 }

@@ -318,6 +318,7 @@ impl Client {
                     &endpoint,
                     &other,
                     sent,
+                    time_total,
                     Hedging { patience: patience.unwrap_or_default(), is_large },
                 )?;
                 tries.add(&other);

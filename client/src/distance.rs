@@ -64,6 +64,7 @@ impl RoundTrips {
 
 /// Whether an endpoint is clearly farther than the `nearest` one. The margin lets the nodes of one distant data centre share the load.
 pub fn is_far(distance: Option<Duration>, nearest: Option<Duration>) -> bool {
+    let nearest = nearest.map(|nearest| nearest.max(NEAR));
     distance.zip(nearest).is_some_and(|(distance, nearest)| distance >= nearest + nearest / 2 + NEAR)
 }
 

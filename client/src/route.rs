@@ -328,6 +328,7 @@ mod tests {
     #[test]
     fn endpoints_at_a_similar_or_unknown_distance_take_turns() {
         assert_eq!(picked([OPEN; 3], [Some(30), Some(36), Some(31)]), [0, 1, 2]);
+        assert_eq!(picked([OPEN; 3], [Some(5), Some(0), Some(5)]), [0, 1, 2]);
         assert_eq!(picked([OPEN; 3], [Some(30), None, Some(80)]), [0, 1]);
     }
 

@@ -55,5 +55,6 @@ func (r *roundTrips) isHurried() bool { return !r.isKnown && len(r.latest) < tri
 
 // isFar leaves a margin, so that the nodes of one distant data centre share the load.
 func (r *roundTrips) isFar(nearest time.Duration) bool {
+	nearest = max(nearest, near)
 	return r.isKnown && r.shortest-near-nearest/2 >= nearest
 }

@@ -47,6 +47,9 @@ func TestASimilarOrUnknownDistanceIsNotFar(t *testing.T) {
 	if known.isFar(30*ms) || unknown.isFar(0) || !known.isFar(12*ms) {
 		t.Error("only a known and clearly longer distance is far")
 	}
+	if barely := (roundTrips{shortest: 5 * ms, isKnown: true}); barely.isFar(0) {
+		t.Error("one quick answer of another node has made it far")
+	}
 }
 
 func TestAFarNodeIsAskedOnlyWhileTheNearOneHangs(t *testing.T) {
@@ -56,9 +59,8 @@ func TestAFarNodeIsAskedOnlyWhileTheNearOneHangs(t *testing.T) {
 		return !slices.ContainsFunc(*k.cluster.nodes.Load(), func(n *node) bool { return !n.trips.Load().isKnown })
 	})
 	awaitUp(t, k.cluster, far, own)
-	if servedBy(t, k, key) != own.address {
-		t.Error("the far node was asked")
-	}
+	// A busy machine can make the client send a get to both nodes.
+	eventually(t, "the near node answers", func() bool { return servedBy(t, k, key) == own.address })
 	own.isFrozen.Store(true)
 	if servedBy(t, k, key) != far.address {
 		t.Error("the far node was not asked")

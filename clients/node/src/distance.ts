@@ -48,6 +48,6 @@ export class RoundTrips {
 
   /** The margin lets the nodes of one distant data centre share the load. */
   isFar(nearestMs: number): boolean {
-    return this.#distanceMs !== undefined && this.#distanceMs >= 1.5 * nearestMs + NEAR_MS;
+    return this.#distanceMs !== undefined && this.#distanceMs >= 1.5 * Math.max(nearestMs, NEAR_MS) + NEAR_MS;
   }
 }

@@ -182,7 +182,7 @@ export class Endpoint {
   async #measure(connection: Connection): Promise<void> {
     this.#measured = connection;
     try {
-      while (connection === this.#connection && this.roundTrips.distanceMs !== 0) {
+      while (connection === this.#connection && connection.isReady && this.roundTrips.distanceMs !== 0) {
         const began = performance.now();
         await this.#ask(connection);
         this.roundTrips.add(performance.now() - began);

@@ -52,6 +52,7 @@ test('a busy time adds no distance, but a new route does', () => {
   };
   assert.deepEqual([after(19, 10), trips.isFar(0), after(1, 10), after(40, 36), after(20, 36)], [undefined, false, 10, 10, 36]);
   assert.deepEqual([trips.isFar(30), trips.isFar(12)], [false, true]);
+  assert.deepEqual([after(60, 5), trips.isFar(0)], [5, false]);
   assert.deepEqual([after(1, 3), after(120, 50)], [0, 0]);
 });
 

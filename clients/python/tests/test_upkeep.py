@@ -152,6 +152,24 @@ class DistanceTest(unittest.TestCase):
             self.upkeep.work(now)
             self.assertEqual(0 in self.endpoints.down, is_down, now)
 
+    def test_a_slow_probe_that_began_early_is_a_slow_witness(self) -> None:
+        self.begin(0.001, 0.001)
+        self.upkeep.suspect(0, 0.0)
+        self.upkeep.work(upkeep.WITNESS_AFTER)
+        self.upkeep.probed(1, True, upkeep.WITNESS_AFTER + 0.001, took=0.2)
+        self.upkeep.work(0.5)
+        self.assertNotIn(0, self.endpoints.down)
+
+    def test_one_quick_answer_does_not_make_the_other_nodes_far(self) -> None:
+        self.begin(0.0042, 0.0039, 0.0042)
+        self.assertEqual(self.picked(), {0, 1, 2})
+
+    def test_a_far_node_leaves_time_for_a_hedge(self) -> None:
+        script = Scripted([SILENT, DONE], endpoints=2)
+        script.core._endpoints.distances.update({0: 60.0, 1: 0.0})
+        script.put()
+        self.assertEqual(script.asked, [1, 0])
+
     def test_a_hedge_waits_for_two_more_round_trips_to_the_farthest_node(self) -> None:
         script = Scripted([SILENT, DONE], endpoints=2)
         script.core._endpoints.distances.update({0: 0.08, 1: 0.0})

@@ -401,7 +401,7 @@ class Core:
             else:
                 is_other = self._known and self._known.is_other(answer.cluster_id, answer.founding_id)
                 works = (is_in_use or bool(answer.cluster_id)) and not is_other
-            self.upkeep.probed(endpoint, works, self._clock())
+            self.upkeep.probed(endpoint, works, self._clock(), took or 0.0)
             # A refused probe is not repeated for its time, because the node logs each refused login.
             if works and took is not None and not isinstance(answer, FailedAttempt):
                 self.upkeep.measured(endpoint, took, self._clock())

@@ -19,7 +19,8 @@ from 0 to 1, so tests can choose them.
    Other requests may simply take long, so they go to another node only when their own counts as down (`_upkeep.py`),
    or, if they are small, after half of their time. A node that answers probes may still be stuck on a request.
    At most two nodes that are not down are asked at the same time. The first wait grows by two round trips to the
-   farthest node, because the node that was asked may be far, or may wait for a far replica.
+   farthest node, because the node that was asked may be far, or may wait for a far replica. That adds at most a third
+   of the time that is left.
 8. The first attempt of a write may tell the node that it is the only one. Then no other attempt begins within
    `ALONE`, unless the node has answered or was never reached.
 9. A request ends at once when TLS has failed at each endpoint, because somebody must correct a setting first. Other
@@ -311,7 +312,7 @@ class Attempts:
         self.failures: List[FailedAttempt] = []
         self._last_failures: Dict[int, FailedAttempt] = {}
         self._name_of = name_of
-        self._patience = HEDGE_AFTER + 2 * farthest
+        self._farthest = farthest
         self._reads = reads
         self._repeatable = reads or repeatable
         self._endpoints = endpoints
@@ -322,7 +323,10 @@ class Attempts:
 
     def patience(self, now: float) -> Optional[float]:
         """Seconds after which another endpoint may be asked while this one is silent; None means never."""
-        return max(self._patience, self.alone_until - now) if self._repeatable and self._endpoints > 1 else None
+        if not self._repeatable or self._endpoints < 2:
+            return None
+        for_distance = min(2 * self._farthest, max(self.deadline - now, 0.0) / 3)
+        return max(HEDGE_AFTER + for_distance, self.alone_until - now)
 
     def may_hedge(self, now: float, endpoints: Endpoints, budget: Budget) -> bool:
         """Whether another endpoint is asked now, because the one in progress is silent.

@@ -51,4 +51,4 @@ class RoundTrips:
 
 def is_far(distance: float, nearest: float) -> bool:
     """The margin lets the nodes of one distant data centre share the load."""
-    return distance >= 1.5 * nearest + NEAR
+    return distance >= 1.5 * max(nearest, NEAR) + NEAR

@@ -124,7 +124,8 @@ class Upkeep:
         self._probing.discard(endpoint)
         self._suspects.pop(endpoint, None)
 
-    def probed(self, endpoint: int, works: bool, now: float) -> None:
+    def probed(self, endpoint: int, works: bool, now: float, took: float = 0.0) -> None:
+        """`took` is the probe's time. It may have begun before the witnesses were asked."""
         self.forget_probe(endpoint)
         if endpoint not in self._directory.endpoints():
             return
@@ -136,7 +137,7 @@ class Upkeep:
         self._endpoints.down.pop(endpoint, None)
         for suspect, suspicion in self._suspects.items():
             if suspicion.witnesses_at is not None and suspicion.down_at is None:
-                usual = now - suspicion.witnesses_at + self._endpoints.distances.get(suspect, 0.0)
+                usual = max(now - suspicion.witnesses_at, took) + self._endpoints.distances.get(suspect, 0.0)
                 suspicion.down_at = suspicion.since + SUSPECT_PATIENCE + WITNESS_FACTOR * usual
 
     def measured(self, endpoint: int, took: float, now: float) -> None:

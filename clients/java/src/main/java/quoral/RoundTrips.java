@@ -58,6 +58,7 @@ final class RoundTrips {
 
   /** The margin lets the nodes of one distant data centre share the load. */
   static boolean isFar(long distanceNanos, long nearestNanos) {
-    return distanceNanos != UNKNOWN && distanceNanos - NEAR_NANOS - nearestNanos / 2 >= nearestNanos;
+    long nearest = Math.max(nearestNanos, NEAR_NANOS);
+    return distanceNanos != UNKNOWN && distanceNanos - NEAR_NANOS - nearest / 2 >= nearest;
   }
 }

@@ -41,6 +41,7 @@ class RoundTripsTest {
   void aSimilarOrUnknownDistanceIsNotFar() {
     assertFalse(RoundTrips.isFar(36 * MS, 30 * MS));
     assertFalse(RoundTrips.isFar(RoundTrips.UNKNOWN, 0));
+    assertFalse(RoundTrips.isFar(5 * MS, 0));
     assertTrue(RoundTrips.isFar(36 * MS, 12 * MS));
   }
 }
