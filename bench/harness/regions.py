@@ -66,7 +66,7 @@ class Links:
         self.callers = {(int(own[-4:], 16), int(far[-4:], 16)): member for (own, far), member in sockets.items()}
 
     def caller(self, ports: tuple[int, int]) -> int:
-        """The member that has opened a connection. The search is slow, so one serves all that have arrived meanwhile."""
+        """The member that has opened a connection. A search is slow, so it serves all that have arrived so far."""
         if ports not in self.callers:
             self.find_callers()
         if member := self.callers.pop(ports, None):
