@@ -102,12 +102,18 @@ class Datagrams(asyncio.DatagramProtocol):
 
     def __init__(self, target: tuple[str, int]) -> None:
         self.target = target
+        self.last_sender: tuple[str, int] | None = None
 
     def connection_made(self, transport: asyncio.DatagramTransport) -> None:  # type: ignore[override]
         self.transport = transport
 
-    def datagram_received(self, data: bytes, _: tuple[str, int]) -> None:
-        self.transport.sendto(data, self.target)
+    def datagram_received(self, data: bytes, sender: tuple[str, int]) -> None:
+        # A node answers a greeting at the address from which that came.
+        if sender != self.target:
+            self.last_sender = sender
+            self.transport.sendto(data, self.target)
+        elif self.last_sender:
+            self.transport.sendto(data, self.last_sender)
 
 
 def pass_gossip(cluster: Cluster, loop: asyncio.AbstractEventLoop) -> None:
