@@ -74,3 +74,8 @@ def measure(run: Run) -> None:
             dynamodb.take_turns(run, title, {"history": (logged, put, keys), "none": (plain, put, keys)})
         with logged.turn():
             measure_delay(logged, value)
+        if "before" in run.binaries:
+            for title, now in (("with a history", logged), ("without", plain)):
+                with run.cluster("before", 3, slot=2) as cluster:
+                    before = start(cluster, run.keys, value, has_stream=now is logged)
+                    dynamodb.take_turns(run, title, {"now": (now, put, run.keys), "before": (before, put, run.keys)})

@@ -214,6 +214,12 @@ def print_crossings(system: str, client: Client, links: Links) -> None:
         print(f"=> {system}, {title}: the value crosses between regions {crossings:.1f} times")
 
 
+def warm_up(client: Client) -> None:
+    """The first `cas` write between two nodes takes more round trips, because it fetches the ticket for quick votes."""
+    for _ in range(REQUESTS):
+        client.send("PUT", f"/v1/cas/{new_key()}", VALUE)
+
+
 def measure_quoral(system: str, cluster: Cluster) -> None:
     cluster.zones, cluster.peer_offset = len(PARTS), PROXY
     cluster.variables["QUORAL_HTTP_API"] = "true"
@@ -224,6 +230,8 @@ def measure_quoral(system: str, cluster: Cluster) -> None:
     cluster.create_cas_keyspace()
     # The nodes measure their distances meanwhile.
     time.sleep(5)
+    with ThreadPoolExecutor(cluster.founders) as threads:
+        list(threads.map(warm_up, (Client(cluster.address(node, 2)) for node in cluster.first)))
     client = Client(cluster.address(1, 2))
     for keyspace in ("default", "cas"):
         client.send("PUT", f"/v1/{keyspace}/read", VALUE)
