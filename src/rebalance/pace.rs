@@ -6,7 +6,8 @@
 //!    takes longer when clients keep the machines busy. So transfers give way as soon as the latency of clients grows,
 //!    and no limit has to be configured. The rest for one page is at most [`TRANSFER_REST_MAX`], because a page that
 //!    took very long has waited for something that stood still.
-//! 2. If a rate is configured, the transfers rest as long as it requires.
+//! 2. If a rate is configured, the transfers rest as long as it requires. They rest after a page has arrived, so a low rate also
+//!    means small pages, and fewer small trees of a refill at a time.
 //! 3. When an operator changes the nodes, the work that the storage engine does later for a page counts too
 //!    ([`TRANSFER_ENGINE_WORK`]). For the refill of a lost disk it does not count. Its data has too few replicas, so speed
 //!    matters more.
@@ -22,7 +23,8 @@ use std::time::Duration;
 
 use crate::machine::Machine;
 use crate::types::limits::{
-    TRANSFER_BYTES, TRANSFER_ENGINE_WORK, TRANSFER_LARGE, TRANSFER_RECORDS, TRANSFER_REST, TRANSFER_REST_MAX,
+    SMALL_TRANSFERS, SMALL_TREE_BYTES, TRANSFER_BYTES, TRANSFER_ENGINE_WORK, TRANSFER_LARGE,
+    TRANSFER_RECORDS, TRANSFER_REST, TRANSFER_REST_MAX, TRANSFERS,
 };
 use crate::types::time::Mono;
 
@@ -80,6 +82,11 @@ impl Pace {
     /// The most records of a page.
     pub fn records(&self) -> usize {
         self.page_factor() * TRANSFER_RECORDS
+    }
+
+    /// How many small trees may be on their way at a time. Together they have no more bytes than the pages would have.
+    pub fn small_trees(&self) -> usize {
+        (TRANSFERS * self.bytes() / SMALL_TREE_BYTES).clamp(1, SMALL_TRANSFERS)
     }
 
     fn page_factor(&self) -> usize {

@@ -37,7 +37,7 @@ use crate::storage::{StorageError, schema};
 use crate::telemetry::metrics::Metrics;
 use crate::types::error::Cause;
 use crate::types::ids::{NodeId, TreeId};
-use crate::types::limits::{SMALL_TRANSFERS, SMALL_TREE_BYTES, TRANSFER_TURN};
+use crate::types::limits::{SMALL_TREE_BYTES, TRANSFER_TURN};
 use crate::types::time::Mono;
 use crate::version::codec;
 
@@ -323,10 +323,11 @@ impl Run {
         };
         let requests: Vec<TransferRequest> = self.wanted(&map).into_iter().filter_map(request).collect();
         let takes = stream::iter(requests).map(|request| async { (request.tree, parts.take(request).await) });
-        let mut outcomes = takes.buffer_unordered(SMALL_TRANSFERS);
+        let mut outcomes = takes.buffer_unordered(parts.with_pace(|pace| pace.small_trees()));
         while let Some((tree, outcome)) = outcomes.next().await {
             if matches!(outcome, Outcome::Stored(_, false)) {
                 self.positions.insert(tree, Position::End);
+                parts.refill.hold_back(tree, false);
             }
         }
     }

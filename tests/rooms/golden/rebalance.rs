@@ -61,7 +61,7 @@ pub fn pace(words: &[&str]) -> Box<dyn Scripted> {
     Box::new(PaceScript(Script { machine: pace::Pace::new(rate), event: pace_event, effect: pace_effect }))
 }
 
-/// The word `next` shows the size of the next page.
+/// The word `next` shows the size of the next page, and `small` the number of small trees at a time.
 struct PaceScript(Script<pace::Pace>);
 
 impl Scripted for PaceScript {
@@ -69,6 +69,7 @@ impl Scripted for PaceScript {
         let pace = &self.0.machine;
         match words {
             ["next"] => vec![format!("{} records, {} KiB", pace.records(), pace.bytes() >> 10)],
+            ["small"] => vec![format!("{} trees", pace.small_trees())],
             _ => self.0.feed(now, words),
         }
     }
