@@ -14,7 +14,7 @@
 //!
 //! Invariant: nothing that a copy wants is forgotten.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -81,6 +81,8 @@ pub struct Agenda {
     outdated: VecDeque<Task>,
     small: VecDeque<Task>,
     alarms: BTreeMap<TreeId, Mono>,
+    /// The same alarms by their times, because each step looks for the first one among tens of thousands.
+    alarms_by_time: BTreeSet<(Mono, TreeId)>,
     /// The time of the last `Arm`, until it comes.
     wake: Option<Mono>,
     /// How many copies take pages or compare now.
@@ -111,7 +113,12 @@ impl Agenda {
             partition_copy::Effect::HandOn | partition_copy::Effect::Delete => {
                 self.outdated.push_back((tree, task))
             }
-            partition_copy::Effect::Arm(at) => drop(self.alarms.insert(tree, at)),
+            partition_copy::Effect::Arm(at) => {
+                if let Some(before) = self.alarms.insert(tree, at) {
+                    self.alarms_by_time.remove(&(before, tree));
+                }
+                self.alarms_by_time.insert((at, tree));
+            }
         }
     }
 
@@ -123,13 +130,15 @@ impl Agenda {
 
     fn ring(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         self.wake = None;
-        self.alarms.retain(|tree, at| {
-            let is_due = *at <= now;
-            if is_due {
-                effects.push(Effect::Ring(*tree));
-            }
-            !is_due
-        });
+        let mut due = BTreeSet::new();
+        while let Some(&(at, tree)) = self.alarms_by_time.first()
+            && at <= now
+        {
+            self.alarms_by_time.pop_first();
+            self.alarms.remove(&tree);
+            due.insert(tree);
+        }
+        effects.extend(due.into_iter().map(Effect::Ring));
     }
 
     fn must_wait_for_room(&self, (_, task): &Task) -> bool {
@@ -164,7 +173,7 @@ impl Agenda {
             self.is_leaving = true;
             effects.push(Effect::Begin(Work::Leaving, task));
         }
-        let next = self.alarms.values().min().copied();
+        let next = self.alarms_by_time.first().map(|(at, _)| *at);
         if let Some(at) = next.filter(|at| self.wake.is_none_or(|wake| *at < wake)) {
             self.wake = Some(at);
             effects.push(Effect::Arm(at));
@@ -209,6 +218,7 @@ impl Machine for Agenda {
         );
         assert!(self.small.is_empty() || self.running_small == SMALL_TRANSFERS, "a small copy waits");
         assert!(self.is_crowded || self.held_back.is_empty(), "a copy waits for room although there is some");
+        assert_eq!(self.alarms.len(), self.alarms_by_time.len());
         assert!(self.alarms.is_empty() || self.wake.is_some(), "an alarm would never be heard");
     }
 }

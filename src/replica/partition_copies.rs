@@ -68,6 +68,8 @@ pub struct PartitionCopies {
     up: BTreeSet<NodeId>,
     /// The partition copies in which the node should count for reads, but refuses them.
     gaps: BTreeSet<TreeId>,
+    /// The partition copies that the node must hand on or delete. Each comparison of a tree asks for their number.
+    outdated: BTreeSet<TreeId>,
     /// The partition copies whose state has changed since it was last stored.
     changed: BTreeSet<TreeId>,
     /// What the partition copies want to be done.
@@ -118,6 +120,7 @@ impl PartitionCopies {
             all,
             up: BTreeSet::new(),
             gaps: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             changed: BTreeSet::new(),
             effects: Vec::new(),
             journals: journal::load(storage)?,
@@ -151,6 +154,7 @@ impl PartitionCopies {
         for tree in gone {
             self.all.remove(&tree);
             self.gaps.remove(&tree);
+            self.outdated.remove(&tree);
             self.changed.insert(tree);
         }
         for keyspace in &map.keyspaces {
@@ -187,6 +191,10 @@ impl PartitionCopies {
             false => self.gaps.remove(&tree),
         };
         let is_nothing = copy.copied().is_none() && copy.stake().is_some_and(|stake| stake.since.is_none());
+        match copy.is_leaving() && !is_nothing {
+            true => self.outdated.insert(tree),
+            false => self.outdated.remove(&tree),
+        };
         if is_nothing {
             self.all.remove(&tree);
         }
@@ -387,7 +395,7 @@ impl PartitionCopies {
 
     /// The number of partition copies that the node must still hand on or delete, because it is no owner any more.
     pub fn outdated(&self) -> usize {
-        self.all.values().filter(|copy| copy.is_leaving()).count()
+        self.outdated.len()
     }
 }
 
