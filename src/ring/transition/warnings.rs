@@ -28,7 +28,7 @@ impl ClusterMap {
         };
         let worse =
             next.keyspaces.iter().filter(|keyspace| (left + 1..=before).contains(&replicas(keyspace)));
-        let most = worse.max_by_key(|keyspace| replicas(keyspace))?;
+        let most = worse.max_by_key(|keyspace| (!keyspace.is_internal(), replicas(keyspace)))?;
         let zones = if left == 1 { "1 zone".to_owned() } else { format!("{left} zones") };
         Some(format!(
             "{zones} would be left for the {} replicas of each key in keyspace {:?}, so a zone that fails takes several of \
@@ -71,6 +71,7 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ring::release::ReleaseLevel;
     use crate::ring::samples::map;
     use crate::ring::transition::plans::{Departure, StagedChange};
     use crate::ring::transition::staging::ClusterEdit;
@@ -88,6 +89,9 @@ mod tests {
         map.layout.members[3].zone = "z3".into();
         let found = warning(&map, 2).expect("a warning");
         assert!(found.starts_with("2 zones would be left for the 3 replicas"), "{found}");
+        map.level = ReleaseLevel::NEWEST;
+        let with_ledger = map.with_ledger().expect("possible").expect("it is new");
+        assert_eq!(warning(&with_ledger, 2), Some(found), "it names a keyspace that operators know");
     }
 
     #[test]
