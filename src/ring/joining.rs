@@ -41,6 +41,11 @@
 //!
 //! 6. Such a node also waits until more than half of the other *voters* have taken its directory.
 //!
+//! **A node that joins in place of dead ones** must not wait for them. Otherwise a lost zone with half of the nodes could not be replaced.
+//!
+//! 7. While its change removes the nodes that don't answer, half of the other nodes are enough for it. They have a node in common with
+//!    each majority. Two such halves both have the nodes that stay, of which there must be one.
+//!
 //! **Being reachable.** A node may reach all others while no other node reaches it, because its address has
 //! changed. Then it gets no writes, and must not report that it is ready (see [`is_reached`]).
 
@@ -65,6 +70,8 @@ pub enum Answer {
     Pending,
     /// The other node can't be reached.
     Silent,
+    /// The other node can't be reached, and the change that adds this node removes it (rule 7).
+    Departed,
     /// The other node accepts this node, and has stored the id of its data directory.
     Taken,
     /// The other node refuses this node at present, but may accept it later.
@@ -131,7 +138,9 @@ impl Evidence<'_> {
             return JoiningStep::GiveUp;
         }
         let has_settled = self.waited >= SETTLE;
-        if taken == others || (has_settled && taken >= needed(others)) {
+        let is_enough = taken >= needed(others)
+            || (2 * taken >= others && taken + self.count(Answer::Departed) == others);
+        if taken == others || (has_settled && is_enough) {
             return JoiningStep::Serve;
         }
         if self.has_served {
@@ -237,7 +246,7 @@ pub fn has_moved(others: &[Connected], own: OwnAddress, is_set: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Answer::{Pending, Refused, RefusedForGood, Silent, Taken};
+    use super::Answer::{Departed, Pending, Refused, RefusedForGood, Silent, Taken};
     use super::JoiningStep::{GiveUp, Serve, StandBy, Wait};
     use super::*;
 
@@ -256,7 +265,7 @@ mod tests {
 
     #[test]
     fn an_empty_directory_serves_when_more_than_half_of_the_others_have_taken_it() {
-        let table: [(&[Answer], [JoiningStep; 3]); 11] = [
+        let table: [(&[Answer], [JoiningStep; 3]); 14] = [
             (&[], [Serve, Serve, Serve]),
             (&[Taken], [Serve, Serve, Serve]),
             (&[Silent], [Wait, Wait, StandBy]),
@@ -270,6 +279,9 @@ mod tests {
             (&[Taken, Taken, Silent], [Wait, Serve, Serve]),
             (&[Taken, Taken, Silent, Silent], [Wait, Wait, StandBy]),
             (&[Taken, Taken, Taken, Refused], [Wait, Serve, Serve]),
+            (&[Taken, Taken, Departed, Departed], [Wait, Serve, Serve]),
+            (&[Taken, Taken, Departed, Silent], [Wait, Wait, StandBy]),
+            (&[Taken, Taken, Departed, Departed, Departed], [Wait, Wait, StandBy]),
         ];
         for (answers, expected) in table {
             let found = [AT_ONCE, SETTLE, STAND_BY].map(|waited| evidence(false, answers, waited).judge());

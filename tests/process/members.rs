@@ -328,3 +328,28 @@ fn a_keyspace_gets_its_old_number_of_replicas_back() {
     }
     cluster.nodes[..4].iter().for_each(Node::check_log);
 }
+
+/// The lost zone has half of the nodes, so the new node finds no majority of the others.
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_new_node_takes_the_place_of_the_largest_zone() {
+    let mut cluster = Cluster::start(4);
+    let mut fifth = newcomer(&cluster, "n5", "00000000000000a5");
+    let survivors = cluster.clients(&[0, 1]);
+    for (node, zone) in [("n1", "a"), ("n2", "b"), ("n3", "c"), ("n4", "c")] {
+        json(&survivors, &["cluster", "zone", node, zone]);
+    }
+    commit(&survivors);
+    json(&survivors, &["put", "cart", "bread"]);
+    cluster.nodes[2..].iter_mut().for_each(Node::kill);
+
+    fifth.start();
+    wait_until_staged(&survivors, "n5");
+    for node in ["n3", "n4"] {
+        json(&survivors, &["cluster", "remove", node]);
+    }
+    commit(&survivors);
+    fifth.wait_ready();
+    let (output, _) = cli(&[fifth.client], &["get", "cart", "--r", "all"]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "bread", "{}", said(&output));
+}

@@ -118,7 +118,7 @@ fn obstacles_text(obstacles: &[proto::Obstacle], can_abort: bool) -> String {
     }
     if is_down {
         let way_out = "Start such a node again. If its machine is lost, start a new one with the same node.id and an \
-                       empty data directory.";
+                       empty data directory. If it runs, its log says what it waits for.";
         text += &columns::wrap(WIDTH, way_out);
     }
     if !text.is_empty() {

@@ -56,6 +56,19 @@ fn answer_of(contact: &Contact) -> Answer {
     }
 }
 
+/// The answers of all `others` to the node `me`.
+fn answers(map: &ClusterMap, me: NodeId, others: &[Neighbour]) -> Vec<Answer> {
+    let own_change =
+        map.plans.change.as_ref().filter(|change| change.added.contains(&me) && !change.is_aborted);
+    let leaves = |other: &Neighbour| own_change.is_some_and(|change| change.leaving.contains_key(&other.id));
+    let is_one_staying = !others.iter().all(leaves);
+    let answer = |other: &Neighbour| match answer_of(&other.contact) {
+        Answer::Silent if leaves(other) && is_one_staying => Answer::Departed,
+        answer => answer,
+    };
+    others.iter().map(answer).collect()
+}
+
 /// The refusal because of which this node must stop. A final refusal is more important than others.
 fn refusal_of(others: &[Neighbour]) -> Option<StartError> {
     let refusals = others.iter().filter_map(|other| match &other.contact {
@@ -102,7 +115,7 @@ impl Joining {
             let map = maps.borrow_and_update().clone();
             let waited = began.elapsed();
             let others = self.links.neighbours();
-            let answers: Vec<Answer> = others.iter().map(|other| answer_of(&other.contact)).collect();
+            let answers = answers(&map, self.maps.me, &others);
             let (missing, waits_for) = missing(&others);
             if let Some(outlived) = outlived(&self.links) {
                 return Err(outlived);
