@@ -22,6 +22,8 @@ pub enum Event {
     /// The host names of the seeds were looked up. These addresses replace the earlier ones. The node sends a
     /// message to each new address.
     Seeds(Vec<SocketAddr>),
+    /// The name of this node was looked up again, and leads to this address.
+    OwnAddress(SocketAddr),
     /// A datagram arrived.
     Packet {
         /// The address of the sender.
@@ -57,7 +59,7 @@ pub enum Effect {
         /// When the event must be sent.
         at: Mono,
     },
-    /// Look up the host names of the seeds, and send the result as [`Event::Seeds`].
+    /// Look up the host names of the seeds and of this node, and send the results as [`Event::Seeds`] and [`Event::OwnAddress`].
     Resolve,
     /// A member is new or has changed.
     Changed(MemberEvent),
@@ -65,6 +67,8 @@ pub enum Effect {
     State(NodeState),
     /// The other nodes believed that this process was dead. It is a member again under this new identity.
     Rejoined(Identity),
+    /// This process has taken a new identity, because its name has another address.
+    Moved(Identity),
     /// This node has seeds but sees no live peer. The effect is repeated every few seconds.
     SeedsSilent {
         /// Since when this node has seen no live peer.

@@ -190,6 +190,17 @@ impl Membership {
         }
     }
 
+    /// Other nodes answer to the address in an identity. At the start of a pod, DNS may still have had that of the pod before it.
+    fn take_own_address(&mut self, now: Mono, address: SocketAddr, effects: &mut Vec<Effect>) {
+        let own = *self.identity();
+        let moved = own.renew().map(|renewed| Identity { address, ..renewed });
+        if let Some(moved) = moved.filter(|moved| address != own.address && moved.is_sane()) {
+            self.swim.change_identity(moved);
+            effects.push(Effect::Moved(moved));
+            self.seeds_due = now;
+        }
+    }
+
     /// The seeds that are not known to be this process.
     fn other_seeds(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         let own = self.identity().address;
@@ -527,6 +538,7 @@ impl Machine for Membership {
             (Phase::New, Event::Start { seeds }) => self.start(now, seeds, effects),
             (Phase::New | Phase::Running, Event::Publish(report)) => self.publish(now, report, effects),
             (Phase::Running, Event::Seeds(seeds)) => self.take_seeds(now, seeds, effects),
+            (Phase::Running, Event::OwnAddress(address)) => self.take_own_address(now, address, effects),
             (Phase::Running, Event::Packet { from, bytes }) => self.packet(now, from, &bytes, effects),
             (Phase::Running, Event::Timer) => self.timer(now, effects),
             (Phase::Running, Event::Forget(node)) => {

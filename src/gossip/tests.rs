@@ -489,3 +489,20 @@ fn a_suspect_is_declared_dead_only_when_its_link_is_down_too() {
     }
     sim.until("it is down", ms(1_000), |sim| sim.all_see(3, Liveness::Down));
 }
+
+/// Host 9 had the node before, and host 2 has another node now.
+#[test]
+fn a_node_that_began_with_a_wrong_address_is_found_at_the_right_one() {
+    for (seed, wrong) in (0..10).zip([9, 2].into_iter().cycle()) {
+        let mut sim = Sim::cluster(seed, 3);
+        sim.kill(3);
+        sim.boot(4, 3, 2_000, &[1, 2]);
+        sim.step(4, Event::OwnAddress(address(wrong)));
+        sim.run(ms(1_000 * seed));
+        sim.step(4, Event::OwnAddress(address(4)));
+        sim.until("it is found", ms(5_000), |sim| sim.all_see_all());
+        let identity = *sim.machine(4).identity();
+        sim.step(4, Event::OwnAddress(address(4)));
+        assert_eq!((identity.address, sim.machine(4).identity()), (address(4), &identity));
+    }
+}

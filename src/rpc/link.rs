@@ -133,6 +133,10 @@ pub enum LinkError {
     /// The other node refuses this node.
     #[error("refused: {}", .0.reason)]
     Refused(HelloRefusal),
+    /// The address leads to the wrong node, as a name does for a while after pods have swapped their IP addresses. That node's
+    /// refusal says nothing about this one.
+    #[error("another node answers there, with the id {0}")]
+    Stranger(NodeId),
 }
 
 impl LinkError {
@@ -450,6 +454,9 @@ impl PeerLink {
         let mut client = client(channel.clone());
         let peer = hello.expected;
         let welcome = greet(channel, hello).await?;
+        if welcome.node != peer {
+            return Err(LinkError::Stranger(welcome.node));
+        }
         if let Some(refusal) = welcome.refusal {
             return Err(LinkError::Refused(refusal));
         }

@@ -1,8 +1,12 @@
 //! Nodes that come back with other addresses. Their data directories stay the same.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Node, cli, eventually, free_ports, listed, said};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, listed, said};
 use super::members::{commit, newcomer, wait_until_staged};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -135,4 +139,45 @@ fn nodes_that_have_all_joined_find_a_majority_when_all_addresses_are_new() {
         }
     });
     cluster.wait_ready();
+}
+
+/// Stands in for a name in DNS: each new connection goes to the address that `target` has then.
+async fn serve_as_name(listener: TcpListener, target: watch::Receiver<SocketAddr>) {
+    while let Ok((mut caller, _)) = listener.accept().await {
+        let to = *target.borrow();
+        tokio::spawn(async move {
+            let mut called = TcpStream::connect(to).await?;
+            tokio::io::copy_bidirectional(&mut caller, &mut called).await
+        });
+    }
+}
+
+/// A pod has got the IP address that DNS still has for another one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_node_that_reaches_itself_under_the_name_of_another_looks_again() {
+    let mut cluster = Cluster::made(2);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let name = listener.local_addr().expect("bound");
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
+    let (dns, target) = watch::channel(second.peer);
+    tokio::spawn(serve_as_name(listener, target));
+    let lines = listed(&first.id, &first.name, name) + &listed(&second.id, &second.name, second.peer);
+    let bootstrap = format!("partitions = 32\nnodes = [\n{lines}]\n");
+    first.configure(&format!("advertise_peer = \"{name}\"\n"), &bootstrap);
+    second.configure("", &bootstrap);
+
+    second.start();
+    eventually(WITHIN, || {
+        assert!(second.is_running(), "{}", second.log_text());
+        let (_, page) = http_get(second.http, "/readyz")?;
+        if (page + &second.log_text()).contains("another node answers there") {
+            Ok(())
+        } else {
+            Err(second.log_text())
+        }
+    });
+    dns.send_replace(first.peer);
+    first.start();
+    write_to_all(&cluster, "found");
+    cluster.check();
 }

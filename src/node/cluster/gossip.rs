@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
-use super::speaker::{Command, Speaker, can_send, look_up};
+use super::speaker::{Command, Speaker, can_send, look_up, own_address};
 use crate::gossip::digest::NodeReport;
 use crate::gossip::identity::Identity;
 use crate::gossip::membership::{Effect, Event, Liveness, Membership, Peer};
@@ -186,6 +186,8 @@ pub async fn start(
             socket,
             bind,
             network,
+            own_name: speaker.advertised,
+            own_lookup: None,
             seeds: seeds.into_iter().map(|name| (name, Vec::new())).collect(),
             members: members_out,
             standing: Standing::Active,
@@ -217,6 +219,8 @@ struct Driver {
     socket: Arc<dyn Datagrams>,
     bind: SocketAddr,
     network: Arc<dyn Network>,
+    own_name: String,
+    own_lookup: Option<BoxFuture<'static, io::Result<Vec<SocketAddr>>>>,
     /// The names of the seeds, and the last known addresses of each. A seed may listen on any one of them.
     seeds: Vec<(String, Vec<SocketAddr>)>,
     members: watch::Sender<Arc<Members>>,
@@ -270,6 +274,12 @@ impl Driver {
                     self.step(Event::Timer).await;
                 }
                 found = finished(&mut self.lookup) => self.take_seeds(found).await,
+                found = finished(&mut self.own_lookup) => {
+                    let in_use = Some(self.machine.identity().address);
+                    if let Some(address) = own_address(self.bind, in_use, found.unwrap_or_default()) {
+                        self.step(Event::OwnAddress(address)).await;
+                    }
+                }
                 received = socket.receive_from(&mut buffer) => match received {
                     Ok((length, from)) => {
                         let bytes = buffer[..length].to_vec();
@@ -303,7 +313,10 @@ impl Driver {
                     }
                 }
                 Effect::Arm { at } => self.alarm = Some(at),
-                Effect::Resolve => self.look_up(),
+                Effect::Resolve => {
+                    self.own_lookup.get_or_insert_with(|| look_up(&self.network, &self.own_name));
+                    self.look_up();
+                }
                 Effect::Dropped { reason, .. } => *self.dropped.entry(reason).or_insert(0) += 1,
                 news => changed |= self.tell(news),
             }
@@ -330,6 +343,9 @@ impl Driver {
                     bump = identity.bump,
                     "gossip: the other nodes believed that this node was dead; it is back"
                 );
+            }
+            Effect::Moved(identity) => {
+                info!(name = %self.own_name, address = %identity.address, "gossip: this node's name has a new address");
             }
             Effect::SeedsSilent { since } => {
                 let now = self.clock.mono();
@@ -438,11 +454,13 @@ mod tests {
     struct Loopback {
         socket: Arc<dyn Datagrams>,
         address: SocketAddr,
-        lookups_of_late_name: AtomicU32,
+        lookups_of_own_name: AtomicU32,
     }
 
     /// This name stands for the node's own address, but its first lookup fails.
     const LATE_NAME: &str = "late:7401";
+    /// So does this one, but its first lookup gives an address at which nobody listens.
+    const STALE_NAME: &str = "stale:7401";
 
     async fn loopback() -> Arc<Loopback> {
         loop {
@@ -451,7 +469,7 @@ mod tests {
             drop(probe);
             // Another socket may have taken the port in between.
             if let Ok(socket) = TcpNetwork.bind(address).await {
-                return Arc::new(Loopback { socket, address, lookups_of_late_name: AtomicU32::new(0) });
+                return Arc::new(Loopback { socket, address, lookups_of_own_name: AtomicU32::new(0) });
             }
         }
     }
@@ -470,12 +488,12 @@ mod tests {
         /// Each name has an IPv6 address first, on which no node listens.
         fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
             Box::pin(async move {
-                let address = if name != LATE_NAME {
-                    name.parse().map_err(io::Error::other)?
-                } else if self.lookups_of_late_name.fetch_add(1, Ordering::Relaxed) == 0 {
-                    return Err(io::Error::other("no such name"));
-                } else {
-                    self.address
+                let is_first = || self.lookups_of_own_name.fetch_add(1, Ordering::Relaxed) == 0;
+                let address = match name {
+                    LATE_NAME if is_first() => return Err(io::Error::other("no such name")),
+                    STALE_NAME if is_first() => ([127, 0, 0, 2], self.address.port()).into(),
+                    LATE_NAME | STALE_NAME => self.address,
+                    _ => name.parse().map_err(io::Error::other)?,
                 };
                 Ok(vec![(Ipv6Addr::LOCALHOST, address.port()).into(), address])
             })
@@ -558,6 +576,21 @@ mod tests {
         assert_eq!((live(&b.members()), b.members().standing), (0, Standing::Active));
         let found = until(&a, "b joined", |m| m.is_live(NodeId(2))).await;
         assert_eq!(found.peers[&NodeId(2)].identity.address, at);
+    }
+
+    #[tokio::test]
+    async fn a_node_whose_name_had_an_old_address_takes_the_new_one() {
+        let places = [loopback().await, loopback().await];
+        let a = boot(1, 11, &places[0], &[]).await;
+        let at = places[1].address;
+        let clock = Arc::new(SystemClock::default());
+        let seeds = vec![places[0].address.to_string()];
+        let stale = speaker(2, 12, STALE_NAME.into(), 1);
+        let (b, driver) =
+            start(places[1].clone(), clock, 2, stale, ClusterId(7), at, seeds).await.expect("binds");
+        tokio::spawn(driver);
+        until(&a, "b joined", |m| m.is_live(NodeId(2)) && m.peers[&NodeId(2)].identity.address == at).await;
+        until(&b, "a seen", |m| m.is_live(NodeId(1)) && m.own.address == at).await;
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
 //! Finds out the identity under which this node gossips. The identity includes the node's own address. When
-//! the node starts, the name of that address may not be known in the network yet.
+//! the node starts, the name of that address may not be known in the network yet, or may still lead to an earlier address.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -49,9 +49,15 @@ pub fn can_send(bind: SocketAddr, to: SocketAddr) -> bool {
     bind.is_ipv4() == to.is_ipv4() || (bind.is_ipv6() && bind.ip().is_unspecified())
 }
 
-/// Chooses among the addresses of this node's name the one at which the others most probably reach a socket on `bind`.
-fn own_address(bind: SocketAddr, found: Vec<SocketAddr>) -> Option<SocketAddr> {
-    found.into_iter().min_by_key(|at| (at.ip() != bind.ip(), !can_send(bind, *at), at.ip().is_loopback()))
+/// Chooses among the addresses of this node's name the one at which the others most probably reach a socket on `bind`. The one
+/// that is `in_use` stays if none is better, because DNS shuffles its answers.
+pub fn own_address(
+    bind: SocketAddr,
+    in_use: Option<SocketAddr>,
+    found: Vec<SocketAddr>,
+) -> Option<SocketAddr> {
+    let drawbacks = |at: &SocketAddr| (at.ip() != bind.ip(), !can_send(bind, *at), at.ip().is_loopback());
+    found.into_iter().min_by_key(|at| (drawbacks(at), Some(*at) != in_use))
 }
 
 /// This node, and the address that it tells the other nodes.
@@ -74,7 +80,7 @@ impl Speaker {
         network: &Arc<dyn Network>,
         bind: SocketAddr,
     ) -> io::Result<Identity> {
-        let address = own_address(bind, look_up(network, &self.advertised).await?);
+        let address = own_address(bind, None, look_up(network, &self.advertised).await?);
         let address =
             address.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))?;
         let identity = Identity::new(self.node, address, self.nonce, self.generation);
@@ -135,7 +141,10 @@ mod tests {
             ("192.168.0.1", "10.0.0.1"),
             ("[::]", "[fd00::1]"),
         ] {
-            assert_eq!(own_address(at(bind), found.into()), Some(at(own)), "{bind}");
+            assert_eq!(own_address(at(bind), None, found.into()), Some(at(own)), "{bind}");
+        }
+        for (in_use, own) in [("10.0.0.2", "10.0.0.2"), ("10.0.0.3", "10.0.0.1"), ("127.0.1.1", "10.0.0.1")] {
+            assert_eq!(own_address(at("0.0.0.0"), Some(at(in_use)), found.into()), Some(at(own)), "{in_use}");
         }
     }
 }

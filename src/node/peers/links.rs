@@ -273,6 +273,15 @@ impl Links {
         Some((made.ok()?, address.to_owned()))
     }
 
+    /// A channel looks up its name again only when its connection breaks, and one to the wrong process may never do that.
+    fn renew_channel(&self, node: NodeId, link: &PeerLink) {
+        if let Some(peer) = self.peers.lock().get_mut(&node)
+            && let Ok(channel) = link.channel(self.env.network.clone(), &peer.address)
+        {
+            peer.channel = channel;
+        }
+    }
+
     /// All addresses at which other nodes may be found, as `host:port`.
     pub fn addresses_of_others(&self) -> Vec<String> {
         let map = self.map.borrow().clone();
@@ -503,8 +512,11 @@ impl Links {
             } else {
                 turn += 1;
             }
+            if matches!(error, LinkError::Refused(_) | LinkError::Stranger(_)) {
+                self.renew_channel(peer, link);
+            }
             let contact = match error {
-                LinkError::Broken(problem) => Contact::Unreachable(problem),
+                LinkError::Broken(_) | LinkError::Stranger(_) => Contact::Unreachable(error.to_string()),
                 LinkError::Refused(refusal) => Contact::Refused(refusal),
             };
             if let Contact::Refused(HelloRefusal { reason, .. }) = &contact

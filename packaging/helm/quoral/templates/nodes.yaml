@@ -111,9 +111,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Plain /readyz also passes on a node that is cut off, and on one that still waits for the others at the first start.
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /readyz?majority
               port: http
             periodSeconds: 5
             timeoutSeconds: 3
