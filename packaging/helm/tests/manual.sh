@@ -1,27 +1,9 @@
 # shellcheck shell=bash
-# Follows docs/kubernetes.md with real nodes, which kubelet.py runs. Each function goes on from the one before.
+# Follows docs/kubernetes.md in a secure cluster. Each function goes on from the one before.
 : "${chart:?}" "${program:?}"
-
-# Stands in for `kubectl exec quoral-0 -- quoral`.
-quoral() {
-  local key variables=()
-  key=$PWD/pods/$(field pod/quoral-0 .metadata.uid)/etc/quoral-key/cluster.key
-  [ ! -e "$key" ] || variables=("QUORAL_KEY_FILE=$key")
-  env "${variables[@]}" QUORAL_ENDPOINTS=quoral:7400 "$program" "$@"
-}
-
-upgrade() {
-  helm_does upgrade quoral "$chart" --reuse-values "$@"
-}
 
 revision() {
   helm history quoral | awk '/deployed/ { last = $1 } END { print last }'
-}
-
-await_rollout() {
-  kubectl rollout status statefulset/quoral --timeout 5m >/dev/null
-  await quoral health --all
-  expect "$(quoral get greeting)" hello
 }
 
 commit() {
@@ -29,12 +11,11 @@ commit() {
 }
 
 installs() {
-  local token
   helm_does install quoral "$chart" --set security.mode=required,config.bootstrap.partitions=16 --wait
-  await quoral status
-  token=$(quoral user add shop --read default --write default 2>/dev/null)
+  quoral status >/dev/null
+  quoral user add shop --read default --write default 2>/dev/null > token
   kubectl get secret quoral-key --output 'go-template={{ index .data "ca.pem" | base64decode }}' > ca.pem
-  await env QUORAL_CA_FILE=ca.pem QUORAL_TOKEN="$token" "$program" --endpoints quoral:7400 put greeting hello --w all
+  await env QUORAL_CA_FILE=ca.pem QUORAL_TOKEN="$(cat token)" "$program" --endpoints quoral:7400 put greeting hello --w all
   helm_does test quoral
 }
 
@@ -46,19 +27,23 @@ adds_a_node() {
 }
 
 keeps_a_member() {
+  local machine
   helm_refuses "quoral-3, which is still a member" upgrade quoral "$chart" --reuse-values --set replicas=3 --no-hooks
-  # A member is not ready when Helm looks, and is back when the hook runs.
-  kubectl patch pod quoral-3 --subresource status --patch '{"status":{"conditions":[{"type":"Ready","status":"False"}]}}' >/dev/null
+  # The member is not ready, because its machine's probes don't reach it. Only the hook can tell that it has not left.
+  machine=$(field pod/quoral-3 .spec.nodeName)
+  on_machine "$machine" nft "add table ip probes; add chain ip probes out { type filter hook output priority 0; };
+    add rule ip probes out ip daddr $(field pod/quoral-3 .status.podIP) tcp dport 7402 reject"
+  kubectl wait pod quoral-3 --for condition=Ready=false --timeout 5m >/dev/null
   helm_refuses quoral-upgrade upgrade quoral "$chart" --reuse-values --set replicas=3
-  grep -q 'health: quoral-3: ' quoral-upgrade.log || failed "the hook does not name the member"
-  kubectl patch pod quoral-3 --subresource status --patch '{"status":{"conditions":[{"type":"Ready","status":"True"}]}}' >/dev/null
+  await prints 'health: quoral-3: ' kubectl logs quoral-upgrade --all-containers
+  on_machine "$machine" nft delete table ip probes
+  await_rollout
 }
 
 # Takes the revision, and the part of the hook's log that tells its values.
 refuses_rollback() {
-  rm -f quoral-rollback.log
   helm_refuses quoral-rollback rollback quoral "$1"
-  grep -q "$2" quoral-rollback.log || failed "the hook does not name $2"
+  await prints "$2" kubectl logs quoral-rollback
   kubectl delete secret --selector owner=helm,name=quoral,status=pending-rollback >/dev/null
 }
 
@@ -82,7 +67,7 @@ rolls_back_while_a_node_is_down() {
   good=$(revision)
   helm_refuses quoral-upgrade upgrade quoral "$chart" --reuse-values --set config.log.no_such_key=1
   upgrade --set config.log.no_such_key=1 --no-hooks
-  await grep -q no_such_key quoral-2.log
+  await prints no_such_key kubectl logs quoral-2
   helm_does rollback quoral "$good"
   await_rollout
 }
@@ -91,12 +76,7 @@ grows_the_volumes() {
   local pod before small
   small=$(revision)
   before=$(field pods '.items[?(@.spec.subdomain)].metadata.uid')
-  kubectl create --filename - >/dev/null <<< '{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
-    "metadata": {"name": "growing"}, "provisioner": "example.com/none", "allowVolumeExpansion": true}'
   for pod in 0 1 2; do
-    # A provisioner would have done these two.
-    kubectl patch pvc "data-quoral-$pod" --patch '{"spec":{"storageClassName":"growing"}}'
-    kubectl patch pvc "data-quoral-$pod" --subresource status --patch '{"status":{"phase":"Bound"}}'
     kubectl patch pvc "data-quoral-$pod" --patch '{"spec":{"resources":{"requests":{"storage":"50Gi"}}}}'
   done >/dev/null
   kubectl delete statefulset quoral --cascade=orphan >/dev/null
@@ -114,6 +94,24 @@ replaces_a_volume() {
   await prints 50Gi field pvc/data-quoral-2 .spec.resources.requests.storage
   await_rollout
   [ "$(field pvc/data-quoral-2 .metadata.uid)" != "$old" ] || failed "the pod has its old volume"
+}
+
+drains_a_machine() {
+  local machine
+  machine=$(field pod/quoral-1 .spec.nodeName)
+  # The pods of failed hooks belong to no controller.
+  kubectl drain "$machine" --force --timeout 5m >/dev/null 2>&1
+  kubectl uncordon "$machine" >/dev/null
+  await_rollout
+}
+
+makes_a_backup() {
+  kubectl create --filename - >/dev/null <<< '{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
+    "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}'
+  upgrade --set backup.enabled=true,backup.existingClaim=backups
+  kubectl create job backup --from cronjob/quoral-backup >/dev/null
+  await_field job/backup .status.succeeded 1
+  kubectl delete job backup >/dev/null
 }
 
 rotates_the_key() {
@@ -151,7 +149,7 @@ turns_security_off_and_on() {
   secure=$(revision)
   upgrade --set security.mode=optional,stopWaitSeconds=0
   await_rollout
-  await grep -q 'unlock cluster' quoral-{0,1,2}.log
+  await prints 'unlock cluster' kubectl logs --selector app.kubernetes.io/instance=quoral --tail 1000
   kubectl delete statefulset quoral --cascade=foreground >/dev/null
   upgrade --no-hooks --set security.mode=off,stopWaitSeconds=3600,security.existingSecret=,security.certificateSecret=
   await_rollout
@@ -170,15 +168,21 @@ keeps_its_data_when_uninstalled() {
   await_rollout
 }
 
-test_the_manual_can_be_followed() {
+follow() {
   local part
-  enter shop
-  publish_names quoral
-  for part in installs adds_a_node keeps_a_member refuses_rollbacks_to_fewer_pods removes_a_node rolls_back_while_a_node_is_down \
-    grows_the_volumes replaces_a_volume rotates_the_key makes_a_service_monitor turns_security_off_and_on \
-    keeps_its_data_when_uninstalled; do
-    echo "   $part"
+  for part in "$@"; do
+    echo "   $part, after ${SECONDS}s"
     "$part"
   done
-  helm_does uninstall quoral
+}
+
+test_the_manual_can_be_followed() {
+  machines a b c
+  follow installs
+  start_load quoral
+  follow adds_a_node keeps_a_member refuses_rollbacks_to_fewer_pods removes_a_node rolls_back_while_a_node_is_down grows_the_volumes \
+    replaces_a_volume drains_a_machine makes_a_backup makes_a_service_monitor
+  stop_load
+  # These need a new ca.pem, or downtime.
+  follow rotates_the_key turns_security_off_and_on keeps_its_data_when_uninstalled
 }

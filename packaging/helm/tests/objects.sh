@@ -1,6 +1,17 @@
 # shellcheck shell=bash
-# What the chart accepts and refuses. No node runs in these tests, and all hooks pass.
-: "${chart:?}" "${old_chart?}"
+# What the chart accepts and refuses. These tests have no machines, so no node runs.
+: "${chart:?}"
+
+# Enters the namespace $1, and lets all its hooks pass at once.
+enter_without_pods() {
+  local pod hook
+  enter "$1"
+  kubectl get pods --field-selector status.phase=Pending --watch --no-headers \
+    --output 'custom-columns=X:.metadata.name,X:.metadata.annotations.helm\.sh/hook' |
+    while read -r pod hook; do
+      [ "$hook" = '<none>' ] || kubectl patch pod "$pod" --subresource status --patch '{"status":{"phase":"Succeeded"}}' || true
+    done >/dev/null 2>&1 &
+}
 
 # Takes the chart that installs the release.
 refuses_harmful_upgrades_of() {
@@ -27,7 +38,7 @@ refuses_harmful_upgrades_of() {
 }
 
 test_harmful_upgrades_are_refused() {
-  enter present
+  enter_without_pods present
   refuses_harmful_upgrades_of "$chart"
   # The way out for a release whose values are wrong already.
   kubectl delete configmap quoral >/dev/null
@@ -35,17 +46,19 @@ test_harmful_upgrades_are_refused() {
 }
 
 test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
-  if [ -z "$old_chart" ]; then
+  local old_chart
+  # This is the last chart that checks neither members nor volumes.
+  if ! old_chart=$(chart_of 68054dce153c399f0b7cadc89ab4e3c20d8df510); then
     echo "SKIPPED: upgrades from an older Helm chart: this clone lacks its commit"
     return
   fi
-  enter older
+  enter_without_pods older
   refuses_harmful_upgrades_of "$old_chart"
   helm_does rollback quoral 1
 
   # The longest name that the older chart takes, with all kinds of objects.
   local release=a-name-with-45-characters-that-is-still-taken before
-  enter older-names
+  enter_without_pods older-names
   helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
   before=$(objects)
   helm_does upgrade "$release" "$chart" --reuse-values
@@ -53,7 +66,7 @@ test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
 }
 
 test_pods_are_deleted_only_on_request() {
-  enter pods
+  enter_without_pods pods
   helm_does install quoral "$chart" --set replicas=5
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --set image.tag=next
   kubectl scale statefulset quoral --replicas 0 >/dev/null
@@ -68,7 +81,7 @@ test_pods_are_deleted_only_on_request() {
 
 test_pods_keep_their_key() {
   local name reuse=(upgrade quoral "$chart" --reuse-values)
-  enter keys
+  enter_without_pods keys
   for name in a:one b:one c:two; do
     kubectl create secret generic "${name%:*}" --from-literal "cluster.key=${name#*:}" >/dev/null
   done
@@ -82,7 +95,7 @@ test_pods_keep_their_key() {
 # Each kind of object must be valid, and each controller must be able to make its pods under Pod Security.
 test_any_name_of_a_release_works() {
   local release name long=a-name-with-53-characters-the-most-that-helm-allows-
-  enter 2026
+  enter_without_pods 2026
   for release in 7 1e3 true null 1db a.b a-b quoral.eu "${long}1" "${long}2"; do
     helm_does install "$release" "$chart" --set firstNodes=1,replicas=1,security.mode=required \
       --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,mirrors.us.ownSecret=mirror

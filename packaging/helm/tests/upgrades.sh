@@ -1,0 +1,38 @@
+# shellcheck shell=bash
+# Rolling upgrades under load. Each pod comes back with another address, while DNS still has its old one.
+: "${chart:?}"
+
+small=config.bootstrap.partitions=16,config.dynamodb.listen=0.0.0.0:8000
+
+# Takes the number of upgrades. Each one changes a setting, so it restarts all pods.
+upgrades_under_load() {
+  local round
+  start_load quoral dynamodb
+  for round in $(seq "$1"); do
+    upgrade --set "config.storage.cache_bytes=$((32 + round))MiB"
+    await_rollout
+  done
+  stop_load
+  expect_no_crash
+}
+
+# CI runs this one.
+test_it_is_installed_and_upgraded() {
+  machines a b c
+  helm_does install quoral "$chart" --set "$small" --wait
+  quoral put greeting hello >/dev/null
+  upgrades_under_load 1
+}
+
+test_the_chart_of_the_last_release_is_upgraded_three_times() {
+  local old_chart
+  if ! old_chart=$(chart_of c760d36f); then
+    echo "SKIPPED: upgrades from the last release of the Helm chart: this clone lacks its commit"
+    return
+  fi
+  machines a b c
+  helm_does install quoral "$old_chart" --set "$small" --wait
+  await quoral put greeting hello
+  await_rollout
+  upgrades_under_load 3
+}
