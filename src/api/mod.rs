@@ -504,6 +504,8 @@ pub trait ClusterHandler: Guarded {
         edit: ClusterEdit,
         if_version: Option<MapVersion>,
     ) -> BoxFuture<'_, Result<Arc<ClusterMap>, ChangeNodesError>>;
+    /// What the nodes will do with the staged changes by themselves, for people. Empty if they will do nothing.
+    fn automatic(&self, by: AsMonitor) -> BoxFuture<'_, String>;
     /// Returns which nodes store a key, and which version each replica has.
     fn explain<'a>(
         &'a self,

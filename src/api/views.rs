@@ -98,7 +98,7 @@ pub struct StatusView {
     pub map_problem: Option<String>,
     /// What an operator should know about TLS and keys.
     pub security_notes: Vec<String>,
-    /// Missing links, badly spread voters, and too few partitions.
+    /// Missing links, badly spread voters, and too few partitions or replicas.
     pub shape_notes: Vec<String>,
     /// The mark of the last backup of each keyspace that has one.
     pub backups: Vec<(String, WallMs)>,

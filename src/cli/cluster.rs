@@ -1,5 +1,7 @@
 //! `cluster`: changes the nodes of the cluster, and `transfers`: shows what moves because of that.
 
+mod leave;
+mod pod;
 pub mod report;
 
 use std::time::Duration;
@@ -8,9 +10,10 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
 
+use self::leave::PreStopArgs;
 use self::report::{change_text, to_json, to_text, waits_text};
 use super::client::Client;
-use super::global::{Global, whole};
+use super::global::{Global, parse_duration, whole};
 use super::output::{self, CliError, CliResult, Exit, Op, note};
 use super::progress::Progress;
 use crate::proto::{self, change_nodes_request::Change};
@@ -46,7 +49,11 @@ pub enum ClusterVerb {
     /// Stage decommissioning a node: it hands its data to the others and leaves.
     Leave {
         /// The node that leaves.
-        node: String,
+        #[arg(required = true)]
+        node: Option<String>,
+        /// The node at --endpoints leaves, and the command waits until it has. With `cluster.automatic`, nobody needs to commit that.
+        #[arg(long = "self", conflicts_with = "node")]
+        own: bool,
     },
     /// Stage the permanent removal of a node.
     ///
@@ -105,8 +112,22 @@ pub enum ClusterVerb {
     /// Abort the change that is in progress.
     ///
     /// Partitions that are still being copied stay with their old owners. Those that have moved already stay
-    /// with the new ones. Weights, zones and numbers of replicas become what they were before.
+    /// with the new ones. Weights, zones and numbers of replicas become what they were before. Automatic
+    /// changes are on hold for an hour.
     Abort,
+    /// Keep the nodes from committing changes by themselves for a while.
+    ///
+    /// This matters only with `cluster.automatic`. A change that is in progress continues.
+    Hold {
+        /// How long, such as 2h. 0 ends a hold.
+        #[arg(value_parser = parse_duration)]
+        time: Duration,
+    },
+    /// Wait until a pod may stop. The Helm chart runs this as its preStop hook.
+    ///
+    /// If the StatefulSet was scaled down, the node leaves the cluster first. Otherwise this waits like `health --may-stop`. It needs
+    /// the variable POD_NAME, and the right to get the StatefulSet's scale.
+    PreStop(PreStopArgs),
 }
 
 /// Arguments of `cluster commit`.
@@ -135,7 +156,10 @@ impl ClusterVerb {
             ClusterVerb::Join { node } => return join(global, &client, &node).await,
             ClusterVerb::Plan => return show(global, &plan(&client).await?),
             ClusterVerb::Commit(args) => return args.run(global, &client).await,
-            ClusterVerb::Leave { node } => Change::Leave(node),
+            ClusterVerb::PreStop(args) => return args.run(global, &client).await,
+            ClusterVerb::Leave { node: None, .. } => return leave::of_own_node(global, &client).await,
+            ClusterVerb::Leave { node: Some(node), .. } => Change::Leave(node),
+            ClusterVerb::Hold { time } => Change::HoldMs(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             ClusterVerb::Remove { node } => Change::Remove(node),
             ClusterVerb::Replace { old, new } => Change::Replace(proto::ReplaceNode { old, new }),
             ClusterVerb::Weight { node, weight } => Change::Weight(proto::NodeWeight { node, weight }),

@@ -76,8 +76,7 @@ impl HealthArgs {
         if !self.all && !self.may_stop {
             return ask(client, TAKES_REQUESTS, "the node takes no requests; `quoral status` says why").await;
         }
-        // A refusal says nothing about the node. It must not count as leave to stop it.
-        if self.may_stop && ask(client, IS_READY, "").await.is_err_and(|error| error.exit != Exit::Denied) {
+        if self.may_stop && is_unready(client).await {
             return Ok(());
         }
         let status = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
@@ -107,6 +106,16 @@ impl HealthArgs {
         }
         Ok(())
     }
+}
+
+/// The check of `--may-stop`, once.
+pub async fn may_stop(client: &Client, global: &Global) -> Result<(), CliError> {
+    HealthArgs { all: false, may_stop: true, wait: None }.check(client, global).await
+}
+
+/// A refused login says nothing about the node, so it must not count as leave to stop it.
+pub async fn is_unready(client: &Client) -> bool {
+    ask(client, IS_READY, "").await.is_err_and(|error| error.exit != Exit::Denied)
 }
 
 async fn is_ready(node: &proto::NodeStatus, global: &Global) -> Result<(), CliError> {

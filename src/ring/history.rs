@@ -140,6 +140,9 @@ fn differences(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             found.push(format!("{} has a new address", member.name));
         }
     }
+    if before.plans.automation.hold != after.plans.automation.hold && change(before) == change(after) {
+        found.push("the hold on automatic changes was set or ended".to_owned());
+    }
     if before.access != after.access {
         found.push("users or settings of security were changed".to_owned());
     }

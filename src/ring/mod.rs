@@ -17,7 +17,7 @@
 //! change is no longer possible. [`placement`] computes the owners of all partitions. [`transition`] carries a
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
-//! a second time. [`aside`] decides whether a node may give up a damaged storage.
+//! a second time. [`aside`] decides whether a node may give up a damaged storage, and [`automatic`] when a change needs no operator.
 //! [`served`] says which partitions serve clients now, `voters.rs` who votes, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
 //! A dropped keyspace is [`kept`] while its log can restore it, unless an operator wants to [`discard`] both.
@@ -43,6 +43,7 @@ pub mod access;
 mod access_checks;
 mod addresses;
 pub mod aside;
+pub mod automatic;
 pub mod candidacy;
 mod clock_steps;
 pub mod decree;

@@ -127,6 +127,8 @@ pub struct Brings {
     pub small_trees: bool,
     /// Whether a hash picks the filer of each shard. With two ways to pick it, a shard might have no usual filer.
     pub spread_filers: bool,
+    /// Whether the cluster map can have requests of nodes, and a hold on them (`src/ring/transition/requests.rs`).
+    pub automation: bool,
 }
 
 impl ReleaseLevel {
@@ -197,6 +199,7 @@ impl ReleaseLevel {
             named_versions: level >= 15,
             small_trees: level >= 15,
             spread_filers: level >= 15,
+            automation: level >= 15,
         }
     }
 }
@@ -232,6 +235,7 @@ pub enum Feature {
     ExtendedTables,
     History,
     KeptDrops,
+    Automation,
 }
 
 impl Feature {
@@ -253,6 +257,7 @@ impl Feature {
         Feature::ExtendedTables,
         Feature::History,
         Feature::KeptDrops,
+        Feature::Automation,
     ];
 
     /// The name that refusals and `status` give the feature, and whether a cluster of this level has it.
@@ -277,6 +282,7 @@ impl Feature {
             }
             Feature::History => ("histories and streams", brings.history),
             Feature::KeptDrops => ("restores of dropped keyspaces and `history discard`", brings.kept_drops),
+            Feature::Automation => ("automatic changes of the nodes", brings.automation),
         }
     }
 }

@@ -42,6 +42,8 @@ const RESTORES: u8 = 12;
 /// The logs whose keyspaces are kept, and those that are discarded.
 const FATES: u8 = 13;
 const DROPPED_ENDS: u8 = 15;
+/// The requests of nodes, and the hold on them.
+const AUTOMATION: u8 = 16;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -82,6 +84,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     let fates = histories.logs.iter().filter_map(|(id, log)| Some((*id, log.fate.clone()?)));
     sections.put(FATES, &BTreeMap::from_iter(fates))?;
     sections.put(DROPPED_ENDS, &histories.dropped_ends)?;
+    sections.put(AUTOMATION, &map.plans.automation)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -94,6 +97,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
     if let Some(change) = &mut map.plans.change {
         change.former = sections.get(FORMER)?;
     }
+    map.plans.automation = sections.get(AUTOMATION)?;
     let access = Access { signing_keys: sections.get(SIGNING_KEYS)?, ..sections.get(ACCESS)? };
     let mut modes = Modes {
         feeds: sections.get(FEEDS)?,

@@ -194,6 +194,8 @@ pub struct Metrics {
     pub map_version: Gauge<u64, AtomicU64>,
     /// Nodes in the cluster map.
     pub members: Gauge<u64, AtomicU64>,
+    /// Only the node that would commit has a series, with the label `rule`.
+    pub automatic_waits: Family<[(&'static str, &'static str); 1], Gauge>,
     /// It is set for each scrape.
     pub ready: Gauge<i64>,
     /// In bytes. It stays 0 for a storage without a disk.
@@ -480,6 +482,11 @@ impl Default for Metrics {
             ),
             map_version: register!("cluster_map_version", "Version of the cluster map", Gauge::default()),
             members: register!("cluster_members", "Nodes in the cluster map, up or down", Gauge::default()),
+            automatic_waits: register!(
+                "automatic_waits",
+                "1 while this rule keeps the nodes from committing the changes that they have asked for",
+                Family::default()
+            ),
             ready: register!("ready", "1 while /readyz answers 200, otherwise 0", Gauge::default()),
             disk_free: register!(
                 "disk_free_bytes",

@@ -188,6 +188,10 @@ pub const SCRUB_INTERVAL_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub const FOUNDING_WAIT_DEFAULT: Duration = Duration::from_millis(1_500);
 /// The longest such time that can be configured.
 pub const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
+/// How long the cluster waits for further requests of nodes before it commits them. Pods that are scaled together start within this time.
+pub const GATHER_DEFAULT: Duration = Duration::from_secs(30);
+/// The longest such time that can be configured.
+pub const GATHER_MAX: Duration = Duration::from_secs(86_400);
 /// How long all nodes must have run a newer release before the cluster uses its formats. Until then, each node can still
 /// go back to the release before.
 pub const UPGRADE_SETTLE_DEFAULT: Duration = Duration::from_secs(600);

@@ -15,6 +15,7 @@
 
 mod addresses;
 mod aside;
+mod automatic;
 mod backup;
 mod bad_input;
 mod batch;

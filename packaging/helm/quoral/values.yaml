@@ -1,9 +1,13 @@
 # The nodes with which the cluster begins. It can't be changed later: use `replicas`.
 firstNodes: 3
 
-# The nodes that run now. The default is 3, but the chart deletes pods only if you set a number. When you raise this, the new
-# nodes ask to join, and `quoral cluster plan` shows what to do next. Before you lower it, let the nodes with the highest
-# numbers leave: `quoral cluster leave`. Then delete their volumes.
+# true: nodes join and leave by themselves, so `kubectl scale` works, and their zones come from the machines. false: you commit
+# each change, as docs/kubernetes.md describes. The default is true for `helm install`, and an upgrade keeps what is there.
+# With `helm template` and Argo CD it is false.
+automatic: ""
+
+# The nodes that run now. The default is 3, and with `automatic` an upgrade keeps the number that runs. The chart deletes pods only
+# if you set a number.
 replicas: ""
 
 # The first half of each node's id, a number. Clusters that are sites of one keyspace need different ones. It can't be changed later.
@@ -64,7 +68,7 @@ antiAffinity: preferred
 # bootstrap.
 config: {}
 
-# How long a pod that is told to stop goes on while another node is not ready. 0: it stops at once.
+# How long a pod that is told to stop goes on while another node is not ready, or while it hands its data over. 0: it stops at once.
 stopWaitSeconds: 3600
 
 # A CronJob that runs `quoral backup create`. It needs one target: `existingClaim` or `s3.url`. In a secure cluster it logs in
@@ -126,7 +130,7 @@ serviceMonitor:
   # For a secure cluster: a Secret with the entries `token`, of a user with the right `monitor`, and `ca.pem`.
   existingSecret: ""
 
-# An existing service account for the nodes and their checks. They need no rights in Kubernetes.
+# An existing service account for the nodes and their checks. With `automatic`, the chart lets it get the scale of the StatefulSet.
 serviceAccountName: ""
 
 nodeSelector: {}

@@ -11,7 +11,7 @@ commit() {
 }
 
 installs() {
-  helm_does install quoral "$chart" --set security.mode=required,config.bootstrap.partitions=16 --wait
+  helm_does install quoral "$chart" --set security.mode=required,automatic=false,config.bootstrap.partitions=16 --wait
   quoral status >/dev/null
   quoral user add shop --read default --write default 2>/dev/null > token
   kubectl get secret quoral-key --output 'go-template={{ index .data "ca.pem" | base64decode }}' > ca.pem
@@ -160,6 +160,14 @@ turns_security_off_and_on() {
   done
 }
 
+becomes_automatic() {
+  upgrade --set automatic=true,config.cluster.gather_ms=5s
+  await_rollout
+  await has_zones 3
+  scale_to 4
+  scale_to 3
+}
+
 keeps_its_data_when_uninstalled() {
   helm get values quoral --output yaml > values.yaml
   helm_does uninstall quoral
@@ -181,7 +189,7 @@ test_the_manual_can_be_followed() {
   follow installs
   start_load quoral
   follow adds_a_node keeps_a_member refuses_rollbacks_to_fewer_pods removes_a_node rolls_back_while_a_node_is_down grows_the_volumes \
-    replaces_a_volume drains_a_machine makes_a_backup makes_a_service_monitor
+    replaces_a_volume drains_a_machine makes_a_backup makes_a_service_monitor becomes_automatic
   stop_load
   # These need a new ca.pem, or downtime.
   follow rotates_the_key turns_security_off_and_on keeps_its_data_when_uninstalled

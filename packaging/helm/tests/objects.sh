@@ -31,6 +31,7 @@ refuses_harmful_upgrades_of() {
   helm_refuses "stopWaitSeconds is 1h" "${reuse[@]}" --set stopWaitSeconds=1h
 
   # The same values, also in other words, keep all objects and restart no pod.
+  helm_does "${reuse[@]}"
   pod=$(field statefulset/quoral .spec.template)
   helm_does "${reuse[@]}" --set storage.size=1073741824
   expect "$(field statefulset/quoral .spec.template)" "$pod"
@@ -62,12 +63,12 @@ test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
   helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
   before=$(objects)
   helm_does upgrade "$release" "$chart" --reuse-values
-  expect "$(objects | grep -v -- '-rollback ')" "$before"
+  expect "$(objects | grep -v -- '-rollback ' | sed 's/readyz?majority/readyz/')" "$before"
 }
 
 test_pods_are_deleted_only_on_request() {
   enter_without_pods pods
-  helm_does install quoral "$chart" --set replicas=5
+  helm_does install quoral "$chart" --set replicas=5,automatic=false
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --set image.tag=next
   kubectl scale statefulset quoral --replicas 0 >/dev/null
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --reset-values
@@ -77,6 +78,20 @@ test_pods_are_deleted_only_on_request() {
   helm_does upgrade quoral "$chart" --reuse-values --set "config.listen.advertise_client=\$(POD_NAME).example.com:7400"
   helm_does upgrade quoral "$chart" --set replicas=3
   expect "$(helm get hooks quoral | sed -n 's/^ *hostnames: //p')" '["quoral-3.example.com","quoral-4.example.com"]'
+}
+
+test_an_automatic_release_keeps_its_number_of_pods() {
+  enter_without_pods automatic
+  helm_does install quoral "$chart"
+  kubectl scale statefulset quoral --replicas 5 >/dev/null
+  helm_does upgrade quoral "$chart" --set image.tag=next
+  expect "$(field statefulset/quoral .spec.replicas)" 5
+  helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --set automatic=false
+  helm_refuses "must be true or false" upgrade quoral "$chart" --set automatic=yes
+  await kubectl get pvc data-quoral-4
+  kubectl delete statefulset quoral >/dev/null
+  helm_does upgrade quoral "$chart" --set storage.size=50Gi
+  expect "$(field statefulset/quoral .spec.replicas)" 5
 }
 
 test_pods_keep_their_key() {

@@ -98,3 +98,24 @@ stop_load() {
   touch load.stop
   wait "$load"
 }
+
+# Whether the cluster has $1 members, and no change is staged or in progress.
+has_members() {
+  quoral status --output json | "$PYTHON" -c 'import json, sys
+status = json.load(sys.stdin)
+sys.exit(len(status["nodes"]) != int(sys.argv[1]) or bool(status["change"] or status["staged"]))' "$1"
+}
+
+# Whether the members are in $1 zones, and no change is staged or in progress.
+has_zones() {
+  quoral status --output json | "$PYTHON" -c 'import json, sys
+status = json.load(sys.stdin)
+sys.exit(len({node["zone"] for node in status["nodes"]}) != int(sys.argv[1]) or bool(status["change"] or status["staged"]))' "$1"
+}
+
+scale_to() {
+  kubectl scale statefulset quoral --replicas "$1" >/dev/null
+  await has_members "$1"
+  await_field statefulset/quoral .status.replicas "$1"
+  await_rollout
+}

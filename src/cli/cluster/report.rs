@@ -21,6 +21,7 @@ pub fn to_json(plan: &proto::PlanResponse) -> Value {
         "problem": if plan.problem.is_empty() { Value::Null } else { plan.problem.clone().into() },
         "waits_for": obstacles_json(&plan.waits_for),
         "warnings": plan.warnings,
+        "automatic": (!plan.automatic.is_empty()).then_some(&plan.automatic),
         "change": change_json(plan.change.as_ref()),
         "estimate": plan.estimate.as_ref().map(|estimate| json!({
             "seconds": estimate.seconds,
@@ -191,6 +192,9 @@ pub fn to_text(plan: &proto::PlanResponse) -> String {
     let mut text = String::new();
     if plan.change.is_some() {
         text += &change_text(plan.change.as_ref());
+    }
+    if !plan.automatic.is_empty() {
+        text += &columns::wrap(WIDTH, &format!("Note: {}.", plan.automatic));
     }
     if plan.staged.is_empty() {
         return text + "Nothing is staged.\n";

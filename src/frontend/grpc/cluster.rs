@@ -63,8 +63,10 @@ impl<H: ClusterHandler> ClusterService<H> {
 
     /// What is staged in a map, what a commit would move, and what moves now.
     async fn plan_of(&self, by: AsMonitor, map: &ClusterMap) -> proto::PlanResponse {
-        let silent = self.node.silent_newcomers(by, map).await;
-        plan::response(map, &self.node.observed(by, map).await, &silent)
+        let node = &self.node;
+        let (silent, observed, automatic) =
+            tokio::join!(node.silent_newcomers(by, map), node.observed(by, map), node.automatic(by));
+        proto::PlanResponse { automatic, ..plan::response(map, &observed, &silent) }
     }
 
     /// The answer to `Status` for a caller without the right `monitor`.
@@ -148,8 +150,8 @@ pub async fn status_of(
     node: &(impl ClusterHandler + HistoryHandler),
     by: AsMonitor,
 ) -> proto::StatusResponse {
-    let (mut view, indexes, histories) =
-        tokio::join!(node.status(by), node.index_builds(by), node.histories(by));
+    let (mut view, indexes, histories, automatic) =
+        tokio::join!(node.status(by), node.index_builds(by), node.histories(by), node.automatic(by));
     // Users see the size and the lag of the histories instead.
     view.served.retain(|served| !served.keyspace.starts_with(VOLUME_PREFIX));
     let served = |served: Served| proto::KeyspaceService {
@@ -181,6 +183,7 @@ pub async fn status_of(
         staged: u64::try_from(map.plans.staged.len()).unwrap_or(u64::MAX),
         security_notes: view.security_notes,
         shape_notes: view.shape_notes,
+        automatic,
         backups: view
             .backups
             .into_iter()

@@ -1,6 +1,7 @@
 //! Changes of the cluster's nodes, as messages.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tonic::{Code, Status};
 
@@ -14,6 +15,7 @@ use crate::ring::transition::obstacles::Obstacle;
 use crate::ring::transition::plans::{Departure, StagedChange};
 use crate::ring::transition::preview::Moves;
 use crate::ring::transition::quorum::Quorum;
+use crate::ring::transition::requests::leave_of;
 use crate::ring::transition::room::Estimate;
 use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::types::error::{Failure, Invalid, quoted};
@@ -28,6 +30,10 @@ pub fn edit_of(message: proto::ChangeNodesRequest, map: &ClusterMap) -> Result<C
         Some(Change::Commit(id)) => return Ok(ClusterEdit::Commit(id)),
         Some(Change::Clear(_)) => return Ok(ClusterEdit::Clear),
         Some(Change::Abort(_)) => return Ok(ClusterEdit::Abort),
+        Some(Change::HoldMs(ms)) => return Ok(ClusterEdit::Hold(Duration::from_millis(ms))),
+        Some(Change::RequestLeave(node)) => {
+            return Ok(ClusterEdit::Request(leave_of(map.find_node("request_leave", &node)?)));
+        }
         Some(Change::Leave(node)) => StagedChange::Leave(map.find_node("leave", &node)?, Departure::Leaves),
         Some(Change::Remove(node)) => {
             StagedChange::Leave(map.find_node("remove", &node)?, Departure::IsBanned)
@@ -116,6 +122,7 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
         warnings,
         may_lose_writes: may_lose_writes.collect(),
         estimate: next.as_ref().and_then(|next| estimate(next, observed)),
+        automatic: String::new(),
     }
 }
 

@@ -38,7 +38,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 pub use self::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, ClusterConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
     LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
     SecurityConfig, StorageConfig, UpgradeConfig,
 };
@@ -56,7 +56,7 @@ struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-const KEYS: [Key; 65] = {
+const KEYS: [Key; 68] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -208,6 +208,24 @@ const KEYS: [Key; 65] = {
             "founding_wait_ms",
             "how long a node with an empty data_dir looks for its existing cluster before it creates a new one",
             |c| c.bootstrap.founding_wait_ms.to_string(),
+        ),
+        key(
+            "cluster",
+            "automatic",
+            "whether the nodes commit joins, leaves and zones that they have asked for themselves",
+            |c| c.cluster.automatic.to_string(),
+        ),
+        key(
+            "cluster",
+            "gather_ms",
+            "how long the nodes wait for further requests before they commit, so that data moves only once",
+            |c| c.cluster.gather_ms.to_string(),
+        ),
+        key(
+            "cluster",
+            "zones",
+            "with `automatic`, the node asks for the first of these zones that is not empty; for zones that are known only at its start",
+            |c| toml::Value::from(c.cluster.zones.clone()).to_string(),
         ),
         key("limits", "value_bytes", "maximum size of a value; at most 16 MiB", |c| {
             c.limits.value_bytes.to_string()

@@ -40,6 +40,8 @@ pub struct Config {
     pub runtime: RuntimeConfig,
     /// `[log]`
     pub log: LogConfig,
+    /// `[cluster]`
+    pub cluster: ClusterConfig,
     /// `[upgrade]`
     pub upgrade: UpgradeConfig,
     /// `[security]`
@@ -331,6 +333,29 @@ impl RuntimeConfig {
     pub fn threads_among(nodes: usize) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         (cores / nodes.max(1)).clamp(1, crate::types::limits::RUNTIME_THREADS_MAX)
+    }
+}
+
+/// Changes of the nodes that need no operator.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterConfig {
+    /// This is off by default, so that scripts that commit by hand keep working.
+    pub automatic: bool,
+    /// How long the staged changes must stay the same before they are committed, in milliseconds.
+    pub gather_ms: u64,
+    /// Those that were given and are not empty.
+    pub zones: Vec<String>,
+}
+
+impl ClusterConfig {
+    /// The same as `gather_ms`.
+    pub fn gathers_for(&self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.gather_ms)
+    }
+
+    /// The zone that the node asks for by itself.
+    pub fn zone(&self) -> Option<&str> {
+        if self.automatic { self.zones.first().map(String::as_str) } else { None }
     }
 }
 

@@ -15,7 +15,7 @@ use std::str::FromStr;
 use super::parts::{
     BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
     LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
-    StorageConfig, UpgradeConfig,
+    ClusterConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
 use super::{memory, security};
@@ -143,6 +143,7 @@ pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
         storage,
         runtime: RuntimeConfig { threads },
         log: LogConfig { level, format },
+        cluster: read_cluster(values),
         upgrade,
         security,
     };
@@ -169,6 +170,16 @@ fn read_node(values: &mut Values, file: &Path, is_joining: bool) -> Option<NodeC
     });
     let durability = values.parsed("node.durability", Durability::from_str).unwrap_or_default();
     Some(NodeConfig { id: id?, name: name?, zone, data_dir: data_dir?, durability })
+}
+
+fn read_cluster(values: &mut Values) -> ClusterConfig {
+    let gather = 0..=millis(limits::GATHER_MAX);
+    let zone = |text: &str| if text.is_empty() { Ok(None) } else { named("zone", text).map(Some) };
+    ClusterConfig {
+        automatic: values.flag("cluster.automatic").unwrap_or(false),
+        gather_ms: values.number("cluster.gather_ms", gather, "ms").unwrap_or(millis(limits::GATHER_DEFAULT)),
+        zones: values.texts("cluster.zones", zone).into_iter().flatten().collect(),
+    }
 }
 
 fn read_listen(values: &mut Values) -> Option<ListenConfig> {

@@ -158,7 +158,7 @@ impl Values {
         let key = rest[section.len() + 1..].to_lowercase();
         if !known.contains(&(section, key.as_str())) {
             // Releases without these sections ignore variables like QUORAL_HTTP_PORT, so they must not stop an upgraded node.
-            if ["http", "redis"].contains(&section) && variables::misspelt(rest, known).is_none() {
+            if ["http", "redis", "cluster"].contains(&section) && variables::misspelt(rest, known).is_none() {
                 return;
             }
             self.unknown(source, section, &key, known);

@@ -38,7 +38,7 @@ pub enum StartError {
     )]
     Irreplaceable { damage: String, obstacle: Obstacle },
     /// The caller must run the node again in a new process image.
-    #[error("this node starts again, to heal its damaged storage")]
+    #[error("this node starts again, to heal or replace its storage")]
     Restart,
     #[error(
         "node.data_dir: its disk is full, and the space that this node reserves for a start is used up. Free \

@@ -166,6 +166,14 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     let storage = Arc::new(sound_storage(&dir, &config, &env).await?);
     let or_restart = |error| or_restart(error, &*storage);
     check_disk(&mut dir, &*storage, &env).map_err(or_restart)?;
+    if rejoin::has_left(&config, &env, &*storage).await.map_err(or_restart)? {
+        tracing::warn!(%node, "this node has left the cluster: it sets its storage aside, and asks to join again");
+        drop(storage);
+        let path = dir.path.clone();
+        datadir::aside::set_aside(&path).map_err(|error| DataDirError::Io { path, error })?;
+        drop(dir);
+        return Box::pin(prepare(file, first_env)).await;
+    }
     if rejoin::is_false_start(&file, &env, &dir, &*storage).await.map_err(or_restart)? {
         tracing::warn!(%node, "the data directory has never served, and does not fit the cluster: it is made anew");
         drop(storage);
@@ -304,6 +312,7 @@ async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>)
     let result = tokio::select! {
         result = serve(&running.node, &mut running.dir) => result,
         () = damage::watch(&running.config, &running.node, &running.storage) => Err(StartError::Restart),
+        () = rejoin::is_kept_after_leaving(&running.config, &running.node.service().maps) => Err(StartError::Restart),
         () = &mut shutdown => Ok(()),
     };
     if matches!(result, Ok(()) | Err(StartError::Restart)) {

@@ -1,7 +1,7 @@
 //! Makes this node a member of a cluster that runs already.
 //!
 //! A node with `bootstrap.join` in its configuration fetches the cluster map from one of the listed nodes. If the map
-//! does not have the node, it asks to be staged as a new member, and waits until an operator commits that. Then it
+//! does not have the node, it asks to be staged as a new member, and waits until that is committed. Then it
 //! starts with the new map, like any other node.
 //!
 //! `src/ring/candidacy.rs` decides when it asks. With each request it tells how much space its disk has, so that `quoral
@@ -83,7 +83,7 @@ fn as_member(config: &Config, id: NodeId) -> Member {
     Member {
         id,
         name: config.node.name.clone(),
-        zone: config.node.zone.clone(),
+        zone: config.cluster.zone().unwrap_or(&config.node.zone).to_owned(),
         weight: 1,
         address: config.listen.advertised_peer(),
     }
@@ -177,8 +177,7 @@ pub async fn wait_for_membership(
                 match ask(env, contact, &newcomer).await {
                     Ok(()) if std::mem::replace(&mut has_asked, true) => {}
                     Ok(()) => tracing::info!(
-                        "this node is staged as a new member; it waits until an operator commits that: see `quoral \
-                         cluster plan`"
+                        "this node is staged as a new member; it waits until that is committed: see `quoral cluster plan`"
                     ),
                     Err(CallError::Failed(status)) if status.code() == tonic::Code::InvalidArgument => {
                         return Err(StartError::NotTaken(status.message().to_owned()));

@@ -59,6 +59,7 @@ use crate::node::peers::hello::Handshakes;
 use crate::node::peers::links::{Links, LinksParts, Me, OwnIncarnation};
 use crate::node::peers::rekey;
 use crate::node::rebalance::own_disk::OwnDisk;
+use crate::node::service::automatic;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::{Peers, answer_ahead};
 use crate::node::service::standing::OwnStanding;
@@ -69,6 +70,7 @@ use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::replica::mint::stored_number;
+use crate::ring::automatic::Judge;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -265,6 +267,7 @@ impl Node {
             redis_address: config.redis.advertise.clone(),
             unreached: unreached.subscribe(),
             upgrade: upgrade.subscribe(),
+            judge: config.cluster.automatic.then(|| Judge::new(config.cluster.gathers_for()).into()),
             env: core.env.clone(),
         });
         let is_admitted = Arc::new(AtomicBool::new(false));
@@ -370,6 +373,10 @@ impl Node {
             catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
         );
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
+        if config.cluster.automatic {
+            let zone = config.cluster.zone().map(str::to_owned);
+            node.tasks.spawn("automatic", automatic::run(node.service.clone(), zone, node.admission.subscribe()));
+        }
         if let Some(tls) = core.env.tls.clone() {
             node.tasks.spawn("rekey", rekey::run(tls, core.links.clone()));
         }

@@ -11,19 +11,26 @@
 //!
 //! A node that has found its cluster is treated like one with `bootstrap.join` until it stops. Without the key a
 //! node takes no id by itself, because a copied file looks the same as a lost disk.
+//!
+//! With `cluster.automatic`, each pod that runs should be a member. So a node that has left sets its storage aside, and asks to join
+//! again. A node that was removed for good does not.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use super::error::StartError;
 use super::founding::bootstrap_map;
 use super::newcomer;
-use crate::node::cluster::maps::stored_map;
+use crate::node::cluster::maps::{Maps, stored_map};
 use crate::node::config::Config;
 use crate::node::host::datadir::{DataDir, DataDirError};
 use crate::node::host::env::Env;
 use crate::ring::layout::ClusterMap;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::NodeId;
+
+/// A pod that is scaled down is stopped within seconds after its node has left.
+const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The configuration with which the node starts: with its real id, and with `join` if it is none of the first nodes any more.
 pub async fn place(file: &Config, env: &Env) -> Result<Config, StartError> {
@@ -87,6 +94,35 @@ pub async fn is_false_start(
     let identity = dir.identity();
     let map = running_cluster(file, env).await?;
     Ok(map.is_some_and(|map| map.cluster == identity.cluster_id && map.member(identity.node_id).is_none()))
+}
+
+/// Whether a node with the id `config.node.id` is no member in this map, and should become one again.
+fn must_return(config: &Config, map: &ClusterMap) -> bool {
+    let me = config.node.id;
+    let is_automatic = config.cluster.automatic && !config.bootstrap.rejoin.is_empty();
+    is_automatic && map.member(me).is_none() && !map.banned.contains(&me)
+}
+
+/// Whether the storage is that of a node that has left, and should join again. A leave may have ended while the node was stopped.
+pub async fn has_left(config: &Config, env: &Env, storage: &dyn Storage) -> Result<bool, StartError> {
+    let Some(stored) = stored_map(storage)? else { return Ok(false) };
+    if !config.cluster.automatic || !stored.plans.lets_go(config.node.id) {
+        return Ok(must_return(config, &stored));
+    }
+    let mut asking = config.clone();
+    asking.bootstrap.join = contacts(config);
+    let Some(known) = newcomer::newest_map(&asking, env, &mut true).await? else { return Ok(false) };
+    let map = known.map;
+    let follows = map.cluster == stored.cluster && stored.origin().may_become(map.founding());
+    Ok(follows && map.version > stored.version && must_return(config, &map))
+}
+
+/// Returns when the node has left, and nobody has stopped it for a while. That happens if a StatefulSet grows again during a leave.
+pub async fn is_kept_after_leaving(config: &Config, maps: &Maps) {
+    if maps.watch().wait_for(|map| must_return(config, map)).await.is_err() {
+        return std::future::pending().await;
+    }
+    tokio::time::sleep(STOPPED_WITHIN).await;
 }
 
 /// Whether the storage has anything but the node's own state, such as records or hints.

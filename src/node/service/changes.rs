@@ -58,7 +58,9 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
 /// A commit is described by what `map` has staged.
 pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
     match edit {
-        ClusterEdit::Stage(change) => staged(map, change),
+        ClusterEdit::Stage(change) | ClusterEdit::Request(change) => staged(map, change),
+        ClusterEdit::Withdraw(change) => format!("withdrawn: {}", staged(map, change)),
+        ClusterEdit::Hold(lasts) => format!("hold for {} s", lasts.as_secs()),
         ClusterEdit::Clear => "clear".into(),
         ClusterEdit::Abort => "abort".into(),
         ClusterEdit::Commit(_) => {

@@ -27,6 +27,7 @@ use crate::node::history::History;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::node::requests::tracked::Tracked;
+use crate::ring::automatic::Judge;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
 use crate::telemetry::finished::Verb;
@@ -67,6 +68,8 @@ pub struct NodeService {
     pub unreached: watch::Receiver<Option<String>>,
     /// What the cluster waits for before it uses the formats of a newer release.
     pub upgrade: watch::Receiver<Outlook>,
+    /// `None` unless `cluster.automatic` is set.
+    pub judge: Option<parking_lot::Mutex<Judge>>,
     /// Random numbers.
     pub env: Env,
 }

@@ -1,12 +1,11 @@
 //! Answers the requests of operators: the state of the cluster, its hints, and the replicas of a key. Also
 //! changes keyspaces and starts repairs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use super::changes::{describe_edit, describe_keyspace_change};
 use super::clients::NodeService;
@@ -20,12 +19,10 @@ use crate::api::top::ClusterTop;
 use crate::api::valid::Valid;
 use crate::api::{
     ChangeKeyspaceError, ChangeNodesError, ChangeUserError, ClusterHandler, CreateKeyspaceError,
-    ExplainRequest, ExplainView, HintLogView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView,
+    ExplainRequest, ExplainView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView,
     Observed, RepairProgress, RepairRequest, ReplicaView, StatusView, UserChanged, UserRequest,
 };
 use crate::gossip::membership::Liveness;
-use crate::gossip::view::Peer;
-use crate::hinted::kept::KeptHints;
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
@@ -35,11 +32,10 @@ use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
 use crate::ring::served::Working;
-use crate::ring::transition::room::KnownDisks;
 use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::ring::upgrade::Outlook;
 use crate::rpc::messages::hello::Release;
-use crate::rpc::messages::status::{AskHints, AskWorkers, RunRepair};
+use crate::rpc::messages::status::{AskWorkers, RunRepair};
 use crate::security::login::Caller;
 use crate::security::posture;
 use crate::storage::schema::StoredKey;
@@ -50,15 +46,15 @@ use crate::types::policy::Keyspace;
 use crate::types::time::{Mono, WallMs};
 
 /// How long an operator's request waits for another node.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl NodeService {
-    fn me(&self) -> NodeId {
+    pub(super) fn me(&self) -> NodeId {
         self.coordinator.me
     }
 
     /// The state of a node, as gossip reports it. Before gossip knows the node, its link decides.
-    fn state_of(&self, node: NodeId) -> &'static str {
+    pub(super) fn state_of(&self, node: NodeId) -> &'static str {
         match self.gossip.members().liveness(node) {
             Some(Liveness::Alive) => "alive",
             Some(Liveness::Suspect) => "suspect",
@@ -104,7 +100,7 @@ impl NodeService {
     }
 
     /// The nodes that count for requests. This node always answers itself, also while it takes no requests.
-    fn working(&self, map: &ClusterMap, standing: &ClusterStanding) -> Working {
+    pub(super) fn working(&self, map: &ClusterMap, standing: &ClusterStanding) -> Working {
         let mut working = standing.working(map);
         if !self.problem_of(self.me()).is_empty() {
             working.remove(&self.me());
@@ -205,17 +201,6 @@ impl NodeService {
         let observed = self.observed(by, &map).await;
         map.lacks_room(&next, &observed.disks).map_or(Ok(()), |problem| Err(EditError::LacksRoom(problem)))
     }
-
-    fn log_view(&self, map: &ClusterMap, holder: NodeId, kept: KeptHints) -> HintLogView {
-        let name = |node| map.member(node).map_or_else(|| node.to_string(), |member| member.name.clone());
-        HintLogView {
-            holder,
-            holder_name: name(holder),
-            target_name: name(kept.target),
-            target_state: self.state_of(kept.target).into(),
-            kept,
-        }
-    }
 }
 
 /// The time of the oldest proof among all partitions of which a node has a replica.
@@ -273,6 +258,7 @@ impl ClusterHandler for NodeService {
             let mut shape_notes = standing.link_notes(&map);
             shape_notes.extend(map.voter_warning());
             shape_notes.extend(map.partition_warning());
+            shape_notes.extend(map.replicas_warning());
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
                 view.proved = oldest_of(&map, &standing.proved, member.id);
@@ -345,29 +331,7 @@ impl ClusterHandler for NodeService {
     }
 
     fn hints(&self, _: AsMonitor) -> BoxFuture<'_, HintsView> {
-        Box::pin(async move {
-            let map = self.maps.current();
-            // All nodes are asked before the first answer is awaited.
-            let others = map.layout.members.iter().map(|member| member.id).filter(|id| *id != self.me());
-            let asked: Vec<_> = others
-                .map(|holder| (holder, self.coordinator.links.ask(holder, AskHints, ANSWER_WITHIN)))
-                .collect();
-            let mut kept = vec![(self.me(), Some(self.coordinator.hints.kept()))];
-            for (holder, answer) in asked {
-                kept.push((holder, answer.await.ok().map(|answer| answer.kept)));
-            }
-            kept.sort_by_key(|(holder, _)| map.layout.members.iter().position(|member| member.id == *holder));
-            let mut view = HintsView::default();
-            for (holder, kept) in kept {
-                match kept {
-                    Some(kept) => {
-                        view.logs.extend(kept.into_iter().map(|kept| self.log_view(&map, holder, kept)));
-                    }
-                    None => view.silent.push(holder),
-                }
-            }
-            view
-        })
+        Box::pin(self.all_hints())
     }
 
     fn top(&self, _: AsMonitor) -> BoxFuture<'_, ClusterTop> {
@@ -390,47 +354,16 @@ impl ClusterHandler for NodeService {
         })
     }
 
-    fn observed<'a>(&'a self, by: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
-        Box::pin(async move {
-            let members = self.gossip.members();
-            let announced =
-                |(id, peer): (&NodeId, &Peer)| Some((*id, peer.last_state.as_ref()?.report.disk_bytes));
-            let mut held: BTreeMap<NodeId, u64> = members.peers.iter().filter_map(announced).collect();
-            held.insert(self.me(), self.coordinator.committer.storage().disk_bytes());
-            let (reports, standing, hints) = tokio::join!(
-                self.standing.disks_of_cluster(map),
-                self.standing.of_cluster(map),
-                self.hints(by)
-            );
-            let waiting = reports.iter().filter(|(_, report)| report.waits_for_room);
-            let without_room = waiting.map(|(node, _)| *node).collect();
-            let mut disks = KnownDisks { held, ..KnownDisks::default() };
-            disks.space.extend(reports.values().flat_map(|report| report.newcomers.clone()));
-            for (node, report) in reports {
-                disks.space.extend(report.space.map(|space| (node, space)));
-                disks.speed.extend(report.speed.map(|speed| (node, speed)));
-            }
-            Observed { working: self.working(map, &standing), disks, without_room, hints }
-        })
+    fn observed<'a>(&'a self, _: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, Observed> {
+        Box::pin(self.observe(map))
     }
 
     fn silent_newcomers<'a>(&'a self, _: AsMonitor, map: &'a ClusterMap) -> BoxFuture<'a, BTreeSet<NodeId>> {
-        Box::pin(async move {
-            let mut calls = JoinSet::new();
-            for newcomer in map.plans.newcomers() {
-                let (node, address) = (newcomer.id, newcomer.address.clone());
-                let network = self.env.network.clone();
-                calls.spawn(async move {
-                    let connected = tokio::time::timeout(ANSWER_WITHIN, network.probe(&address)).await;
-                    (!matches!(connected, Ok(Ok(_)))).then_some(node)
-                });
-            }
-            let mut silent = BTreeSet::new();
-            while let Some(ended) = calls.join_next().await {
-                silent.extend(ended.ok().flatten());
-            }
-            silent
-        })
+        Box::pin(self.probe_newcomers(map))
+    }
+
+    fn automatic(&self, _: AsMonitor) -> BoxFuture<'_, String> {
+        Box::pin(self.automatic_text())
     }
 
     fn map(&self) -> Arc<ClusterMap> {

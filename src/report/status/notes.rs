@@ -46,6 +46,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("only_copies", nodes().filter_map(only_copies_line).collect()),
         ("security", status.security_notes.iter().map(|note| printable(note) + "\n").collect()),
         ("change", change_lines(status)),
+        ("automatic", line(&printable(&status.automatic))),
         ("maps", map_lines(status)),
         ("durability", durability_line(status)),
     ]

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::assignment::Assignment;
+use super::requests::Automation;
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::types::ids::NodeId;
@@ -29,6 +30,11 @@ impl ClusterMap {
         }
         if self.plans.staged.len() > limits::NODES_MAX {
             return broken("plans: too many wishes");
+        }
+        let automation = &self.plans.automation;
+        let is_known = self.level.brings().automation || *automation == Automation::default();
+        if !is_known || !automation.requests.iter().all(|request| self.plans.staged.contains(request)) {
+            return broken("plans: a request that is not staged, or not known at this level");
         }
         for (keyspace, quorum) in &change.quorums {
             if self.keyspace_by_id(*keyspace).is_none() || !quorum.is_valid(members) {

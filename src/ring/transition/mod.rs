@@ -99,6 +99,7 @@
 //! | [`tables`] | the owners of all partitions |
 //! | `creation.rs` | the owners of a new keyspace, also while nodes join |
 //! | [`plans`], [`staging`] | what operators want, and the map that begins the change |
+//! | [`requests`] | the staged changes that nodes have asked for themselves |
 //! | [`obstacles`] | the nodes and keyspaces that a change waits for |
 //! | [`preview`] | what a change would move, and which node an operator means |
 //! | [`room`] | how much each node copies, how long that takes, and whether its disk has room |
@@ -129,6 +130,7 @@ pub mod plans;
 pub mod preview;
 pub mod quorum;
 pub mod replicas;
+pub mod requests;
 pub mod room;
 pub mod staging;
 pub mod stake;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::quorum::Quorum;
+use super::requests::Automation;
 use crate::ring::member::Member;
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::policy::Keyspace;
@@ -128,6 +129,9 @@ pub struct Plans {
     /// The members that do not vote on cluster maps: those that are joining, and those that `src/ring/voters.rs` has not
     /// chosen.
     pub voteless: BTreeSet<NodeId>,
+    /// The encoded map has this apart from the other fields (`src/ring/sections.rs`).
+    #[serde(skip)]
+    pub automation: Automation,
 }
 
 impl Plans {
@@ -162,5 +166,6 @@ impl Plans {
         let all = members.iter().chain(self.newcomers());
         let known: BTreeSet<NodeId> = all.map(|member| member.id).collect();
         self.staged.retain(|change| change.nodes().iter().all(|node| known.contains(node)));
+        self.tidy_requests();
     }
 }

@@ -9,20 +9,22 @@
 //! The caller must make sure that all members can read maps with plans (see `src/ring/format.rs`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::assignment::Assignment;
 use super::plans::{Change, Departure, Former, StagedChange};
 use super::quorum::Quorum;
+use super::requests::{HOLD_AFTER_ABORT, Hold};
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::ring::member::{Member, check_members};
 use crate::ring::placement::{Placement, Wanted, check_weight, place};
-use crate::ring::release::ReleaseLevel;
+use crate::ring::release::{Feature, ReleaseLevel};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::check_name;
 
-/// What an operator does.
+/// What an operator does, or a node by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterEdit {
     /// Stages a change. It takes the place of an earlier one about the same thing.
@@ -34,6 +36,12 @@ pub enum ClusterEdit {
     /// Ends the change that is going on. The old owners stay, except where the new ones serve already. Members get their
     /// old weights and zones back, and keyspaces their old numbers of replicas.
     Abort,
+    /// Stages a change that a node wants for itself, unless a person has staged another one about the same thing.
+    Request(StagedChange),
+    /// Takes a request back. A person's change stays.
+    Withdraw(StagedChange),
+    /// Keeps the nodes from committing their requests for this time. Zero ends a hold.
+    Hold(Duration),
 }
 
 /// Why an edit was not made.
@@ -96,37 +104,72 @@ impl ClusterMap {
         let mut next = self.next_version()?;
         match edit {
             ClusterEdit::Stage(staged) => {
-                self.check_staged_change(staged)?;
-                next.plans.staged.retain(|earlier| !staged.replaces(earlier) && earlier != staged);
-                next.plans.staged.push(staged.clone());
+                next.stage(staged)?;
                 if self.plans.staged.contains(staged) {
                     return Ok(None);
                 }
             }
+            ClusterEdit::Request(request) if self.plans.ignores(request) => return Ok(None),
+            ClusterEdit::Request(request) => {
+                self.level.require(Feature::Automation)?;
+                self.check_request(request)?;
+                next.stage(request)?;
+                next.plans.automation.requests.insert(request.clone());
+            }
+            ClusterEdit::Withdraw(request) => {
+                if !self.plans.staged.contains(request) || !self.plans.is_request(request) {
+                    return Ok(None);
+                }
+                next.plans.staged.retain(|staged| staged != request);
+                next.plans.forget_unknown(&self.layout.members);
+            }
+            ClusterEdit::Hold(Duration::ZERO) if self.plans.automation.hold.is_none() => return Ok(None),
+            ClusterEdit::Hold(lasts) => {
+                self.level.require(Feature::Automation)?;
+                next.hold(*lasts);
+            }
             ClusterEdit::Clear if self.plans.staged.is_empty() => return Ok(None),
             ClusterEdit::Clear => next.plans.staged.clear(),
             ClusterEdit::Commit(id) => next = self.commit(*id)?,
-            ClusterEdit::Abort => {
-                let Some(change) = &mut next.plans.change else { return Err(EditError::Idle) };
-                if change.is_aborted {
-                    return Ok(None);
-                }
-                if self.has_fewer_replicas(change) {
-                    return Err(EditError::TooLate);
-                }
-                change.is_aborted = true;
-                let former = std::mem::take(&mut change.former);
-                for member in &mut next.layout.members {
-                    if let Some(Former { weight, zone }) = former.get(&member.id) {
-                        member.weight = *weight;
-                        member.zone.clone_from(zone);
-                    }
-                }
-            }
+            ClusterEdit::Abort if change.is_some_and(|change| change.is_aborted) => return Ok(None),
+            ClusterEdit::Abort => next.abort()?,
         }
+        next.plans.tidy_requests();
         let next = self.with_layout_version(next);
         next.check()?;
         Ok(Some(next))
+    }
+
+    fn stage(&mut self, staged: &StagedChange) -> Result<(), Invalid> {
+        self.check_staged_change(staged)?;
+        self.plans.staged.retain(|earlier| !staged.replaces(earlier) && earlier != staged);
+        self.plans.staged.push(staged.clone());
+        Ok(())
+    }
+
+    fn hold(&mut self, lasts: Duration) {
+        self.plans.automation.hold = (!lasts.is_zero()).then_some(Hold { since: self.version, lasts });
+    }
+
+    fn abort(&mut self) -> Result<(), EditError> {
+        let is_too_late = !self.can_abort();
+        let Some(change) = &mut self.plans.change else { return Err(EditError::Idle) };
+        if is_too_late {
+            return Err(EditError::TooLate);
+        }
+        change.is_aborted = true;
+        let former = std::mem::take(&mut change.former);
+        for member in &mut self.layout.members {
+            if let Some(Former { weight, zone }) = former.get(&member.id) {
+                member.weight = *weight;
+                member.zone.clone_from(zone);
+            }
+        }
+        if self.level.brings().automation {
+            let longer = self.plans.automation.hold.map_or(Duration::ZERO, |hold| hold.lasts);
+            self.hold(HOLD_AFTER_ABORT.max(longer));
+        }
+        Ok(())
     }
 
     /// Whether a change goes on that can be aborted.

@@ -10,6 +10,7 @@
 //! difference before you commit it.
 
 mod acceptor;
+mod automatic;
 mod background;
 mod cas;
 mod consent;
@@ -151,7 +152,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 45] = [
+const MACHINES: [(&str, Begin); 46] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -177,6 +178,7 @@ const MACHINES: [(&str, Begin); 45] = [
     ("pace", rebalance::pace),
     ("agenda", rebalance::agenda),
     ("founder", founding::founder),
+    ("automatic", automatic::judge),
     ("sessions", replay::sessions),
     ("proposer", cas::proposer),
     ("acceptor", acceptor::acceptor),

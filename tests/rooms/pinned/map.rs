@@ -1,4 +1,4 @@
-//! The sections of the cluster map with ended streams, a sealed volume and a running restore.
+//! The sections of the cluster map with ended streams, a sealed volume, a running restore, and the requests of nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,12 @@ use quoral::ring::modes::{IndexChange, ModesUpdate};
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
+use quoral::ring::transition::requests::leave_of;
+use quoral::ring::transition::staging::ClusterEdit;
 use quoral::ring::volumes::Upkeep;
 use quoral::types::attribute::{KeyAttribute, ScalarType};
 use quoral::types::change_ends::{ChangeEnds, DroppedEnds};
-use quoral::types::ids::{KeyspaceId, LogId, MapVersion};
+use quoral::types::ids::{KeyspaceId, LogId, MapVersion, NodeId};
 use quoral::types::index::Index;
 use quoral::types::log_position::{LogPosition, PageId, VolumeNumber};
 use quoral::types::policy::Conflicts;
@@ -180,4 +182,16 @@ fn a_kept_keyspace_and_a_discarded_log_have_these_bytes() {
     let wish = Discard { keyspace: "a".into(), only_ended: false, ends_restores: false };
     let discarded = map.with_discard(&wish, WallMs(9)).expect("allowed").expect("a change");
     assert_section(&discarded, 13, &[&[1, 2, 2]]);
+}
+
+#[test]
+fn a_request_and_a_hold_have_these_bytes() {
+    let _guard = keep_out();
+    let mut map = ClusterMap { level: ReleaseLevel(15), ..samples::map(4) };
+    for edit in [ClusterEdit::Request(leave_of(NodeId(4))), ClusterEdit::Hold(Duration::from_secs(60))] {
+        map = map.edited(&edit, None).expect("allowed").expect("it is new");
+    }
+    let one_leave = [1, 1, 4, 0];
+    let since_map_3_for_60_s = [1, 3, 60, 0];
+    assert_section(&map, 16, &[&one_leave, &since_map_3_for_60_s]);
 }

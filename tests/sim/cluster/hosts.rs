@@ -208,6 +208,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         },
         runtime: RuntimeConfig { threads: if setup.has_shards { 1 << (index % 3) } else { 1 } },
         http: Default::default(),
+        cluster: Default::default(),
         upgrade: UpgradeConfig { settle_ms: setup.settle_ms },
         security: SecurityConfig { mode: setup.mode, ..Default::default() },
         log: LogConfig { level: "info".into(), format: Default::default() },

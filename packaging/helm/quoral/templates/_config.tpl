@@ -24,6 +24,8 @@
         {{- fail (printf "config.%s: can't be set, because it tells the pods and their volumes apart. The chart sets it" $path) }}
       {{- else if has $path (list "security.key_file" "security.mode" "security.names") }}
         {{- fail (printf "config.%s: can't be set. Use the value `security`, as values.yaml shows" $path) }}
+      {{- else if eq $path "cluster.automatic" }}
+        {{- fail "config.cluster.automatic: can't be set. Use the value `automatic`, which also gives the pods their hook" }}
       {{- else if and ($.Values.security).certificateSecret (has $path (list "security.cert_file" "security.cert_key_file")) }}
         {{- fail (printf "config.%s: can't be set together with security.certificateSecret" $path) }}
       {{- else if kindIs "map" $value }}
@@ -45,7 +47,7 @@
 {{- end }}
 {{- end }}
 
-{{/* The configuration file of one pod. Takes a list of the chart's context and the pod's number. */}}
+{{/* The configuration file of one pod. Takes a list of the chart's context, the pod's number, and the number of pods. */}}
 {{- define "quoral.file" -}}
 {{- $root := index . 0 }}
 {{- include "quoral.checkConfig" $root }}
@@ -120,12 +122,34 @@ join = [
 {{- end }}
 {{- /* A few pods are enough to ask. With all of them, the ConfigMap would grow with the square of their number. */}}
 rejoin = [
-  {{- range $other := until (min 5 (max $first (include "quoral.replicas" $root)) | int) }}
+  {{- range $other := until (min 5 (max $first (index . 2)) | int) }}
   "{{ $name }}-{{ $other }}.{{ $domain }}:7401",
   {{- end }}
 ]
 {{- if kindIs "string" $config }}
 
 {{ trim $config }}
+{{- end }}
+{{- end }}
+
+{{/*
+The variables of an automatic node. Its zone is known only when its pod has a machine. Since 1.35, Kubernetes copies the machine's
+zone to the labels of the pod. Without that label, each machine is a zone.
+*/}}
+{{- define "quoral.automaticVariables" -}}
+{{- $config := kindIs "map" .Values.config | ternary .Values.config dict -}}
+- name: QUORAL_CLUSTER_AUTOMATIC
+  value: "true"
+{{- if not (or ($config.node).zone (hasKey ($config.cluster | default dict) "zones")) }}
+- name: MACHINE_ZONE
+  valueFrom:
+    fieldRef:
+      fieldPath: metadata.labels['topology.kubernetes.io/zone']
+- name: MACHINE_NAME
+  valueFrom:
+    fieldRef:
+      fieldPath: spec.nodeName
+- name: QUORAL_CLUSTER_ZONES
+  value: $(MACHINE_ZONE),$(MACHINE_NAME)
 {{- end }}
 {{- end }}

@@ -34,6 +34,8 @@
 {{- define "quoral.replicas" -}}
 {{- if include "quoral.hasReplicas" . }}
   {{- include "quoral.whole" (list "replicas" .Values.replicas 1 1000) }}
+{{- else if include "quoral.isAutomatic" . }}
+  {{- include "quoral.runningPods" . | int | default 3 }}
 {{- else }}
   {{- 3 }}
 {{- end }}

@@ -6,6 +6,44 @@
 {{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}true{{ end }}
 {{- end }}
 
+{{/* "true" if the nodes that run now commit their joins and leaves by themselves. */}}
+{{- define "quoral.wasAutomatic" -}}
+{{- lookup "v1" "ConfigMap" .Release.Namespace (include "quoral.name" .) | dig "metadata" "annotations" "quoral/automatic" "" }}
+{{- end }}
+
+{{/* "true" if they will. Argo CD renders each sync as an installation, so without Kubernetes' word nothing counts as new. */}}
+{{- define "quoral.isAutomatic" -}}
+{{- $value := .Values.automatic }}
+{{- if has $value (list "" nil) }}
+  {{- if and .Release.IsInstall (include "quoral.canAsk" .) }}true{{ else }}{{ include "quoral.wasAutomatic" . }}{{ end }}
+{{- else if not (has (toString $value) (list "true" "false")) }}
+  {{- fail (printf "automatic is %v, must be true or false" $value) }}
+{{- else if eq (toString $value) "true" }}true{{ end }}
+{{- end }}
+
+{{/*
+The number of pods, or 0 before the first installation. The StatefulSet is missing while volumes are grown, and may be scaled to 0
+for maintenance. The files are counted then. An automatic release has spare files, so its volumes are counted.
+*/}}
+{{- define "quoral.runningPods" -}}
+{{- $name := include "quoral.name" . }}
+{{- $pods := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- $files := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" dict | len }}
+{{- if $pods }}
+{{- else if and $files (not (include "quoral.wasAutomatic" .)) }}
+  {{- $pods = $files }}
+{{- else if include "quoral.isAutomatic" . | default (include "quoral.wasAutomatic" .) }}
+  {{- range $number := until 1000 }}
+    {{- if eq $number (int $pods) }}
+      {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $name $number) }}
+        {{- $pods = add1 $number }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $pods }}
+{{- end }}
+
 {{/*
 An object in JSON. It lacks the first three fields if there is no ConfigMap, or if Helm can't ask:
 
@@ -13,21 +51,25 @@ An object in JSON. It lacks the first three fields if there is no ConfigMap, or 
   idPrefix  as "quoral.idPrefix" gives it
   file      the configuration file of the first pod
   pods      their number
-  deleted   for the name of each pod that the new `replicas` would delete, the host name at which clients reach it
-
-The StatefulSet is missing while volumes are grown, and may be scaled to 0 for maintenance. The files are counted then.
+  deleted   for the name of each pod that the new `replicas` would delete, the host name at which clients reach it. Pods are left
+            out that are ready, and whose nodes will leave by themselves
 */}}
 {{- define "quoral.running" -}}
 {{- $name := include "quoral.name" . }}
 {{- $config := lookup "v1" "ConfigMap" .Release.Namespace $name }}
 {{- $files := $config.data | default dict }}
-{{- $pods := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | default (len $files) | int }}
+{{- $pods := include "quoral.runningPods" . | int }}
+{{- $isAutomatic := include "quoral.isAutomatic" . }}
 {{- $deleted := dict }}
 {{- range $number := untilStep (include "quoral.replicas" . | int) $pods 1 }}
   {{- $pod := printf "%s-%d" $name $number }}
   {{- $line := get $files (printf "%s.toml" $pod) | regexFind "(?m)^advertise_client = \"[^:\"]*" }}
   {{- $host := $line | trimPrefix "advertise_client = \"" | trimSuffix "." | lower }}
-  {{- $_ := set $deleted $pod ($host | default (printf "%s.%s-nodes.%s.svc" $pod $name $.Release.Namespace)) }}
+  {{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
+  {{- $hasHook := dig "spec" "containers" list $found | toJson | contains "\"pre-stop\"" }}
+  {{- if not (and $isAutomatic $hasHook (include "quoral.isReady" $found)) }}
+    {{- $_ := set $deleted $pod ($host | default (printf "%s.%s-nodes.%s.svc" $pod $name $.Release.Namespace)) }}
+  {{- end }}
 {{- end }}
 {{- $running := dict "pods" $pods "deleted" $deleted }}
 {{- with $config }}
@@ -37,6 +79,13 @@ The StatefulSet is missing while volumes are grown, and may be scaled to 0 for m
     "file" (get $files (printf "%s-0.toml" $name))) }}
 {{- end }}
 {{- toJson $running }}
+{{- end }}
+
+{{/* Takes a pod, and gives "true" if it is ready. */}}
+{{- define "quoral.isReady" -}}
+{{- range dig "status" "conditions" list . }}
+  {{- if and (eq .type "Ready") (eq .status "True") }}true{{ end }}
+{{- end }}
 {{- end }}
 
 {{/* Takes the configuration file of the first pod, and gives in JSON the values in it that the first start has fixed. */}}

@@ -6,6 +6,9 @@
 {{- fail (printf "replicas is %d, but the cluster begins with firstNodes = %d. For a smaller cluster set both." $replicas $first) }}
 {{- end }}
 {{- $mode := include "quoral.mode" . | default "off" }}
+{{- $isAutomatic := include "quoral.isAutomatic" . }}
+{{- /* `kubectl scale` adds pods without asking Helm, so their files must be there already. */}}
+{{- $files := max $first $replicas (empty $isAutomatic | ternary 0 100) | int }}
 {{- $prefix := include "quoral.idPrefix" . }}
 apiVersion: v1
 kind: ConfigMap
@@ -16,8 +19,11 @@ metadata:
   annotations:
     quoral/security: {{ quote $mode }}
     quoral/id-prefix: {{ quote $prefix }}
+    {{- if $isAutomatic }}
+    quoral/automatic: "true"
+    {{- end }}
 data:
-  {{- range $number := until (max $first $replicas | int) }}
+  {{- range $number := until $files }}
   {{ $name }}-{{ $number }}.toml: |
-    {{- include "quoral.file" (list $ $number) | nindent 4 }}
+    {{- include "quoral.file" (list $ $number $files) | nindent 4 }}
   {{- end }}

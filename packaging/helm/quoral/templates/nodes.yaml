@@ -1,6 +1,7 @@
 {{- $name := include "quoral.name" . }}
 {{- $stopWait := include "quoral.stopWait" . | int }}
 {{- $mode := include "quoral.mode" . }}
+{{- $isAutomatic := include "quoral.isAutomatic" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -28,9 +29,14 @@ spec:
     spec:
       # The service's variables look like settings of Quoral.
       enableServiceLinks: false
+      {{- if $isAutomatic }}
+      automountServiceAccountToken: true
+      serviceAccountName: {{ .Values.serviceAccountName | default (printf "%s-nodes" $name) | quote }}
+      {{- else }}
       automountServiceAccountToken: false
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- end }}
       terminationGracePeriodSeconds: {{ add $stopWait 60 }}
       securityContext:
@@ -83,6 +89,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- if $isAutomatic }}
+            {{- include "quoral.automaticVariables" . | nindent 12 }}
+            {{- end }}
             {{- if $mode }}
             {{- include "quoral.keyVariable" . | nindent 12 }}
             {{- end }}
@@ -96,7 +105,7 @@ spec:
               protocol: UDP
             - name: http
               containerPort: 7402
-          # A node that joins a running cluster opens this port only after `quoral cluster commit`. After an hour the
+          # A node that joins a running cluster opens this port only when its join is committed. After an hour the
           # pod is restarted, which does no harm.
           startupProbe:
             httpGet:
@@ -118,13 +127,17 @@ spec:
               port: http
             periodSeconds: 5
             timeoutSeconds: 3
-          {{- if $stopWait }}
+          {{- if or $stopWait $isAutomatic }}
           # A rolling update does not look at the pods that it has not reached yet. So a pod goes on serving the other nodes
           # while one of them is away.
           lifecycle:
             preStop:
               exec:
+                {{- if $isAutomatic }}
+                command: ["/usr/bin/quoral", "cluster", "pre-stop", "--wait", "{{ $stopWait }}s"]
+                {{- else }}
                 command: ["/usr/bin/quoral", "health", "--may-stop", "--wait", "{{ $stopWait }}s"]
+                {{- end }}
           {{- end }}
           resources:
             {{- include "quoral.resources" . | nindent 12 }}

@@ -11,7 +11,7 @@ changes anything, also with `--no-hooks`. This file makes no object. upgrade.yam
 
 {{- /* What the first start has fixed. */}}
 {{- if $running.file }}
-  {{- $wanted := include "quoral.file" (list . 0) | include "quoral.founding" | fromJson }}
+  {{- $wanted := include "quoral.file" (list . 0 1) | include "quoral.founding" | fromJson }}
   {{- range $value, $fixed := include "quoral.founding" $running.file | fromJson }}
     {{- if ne $fixed (get $wanted $value) }}
       {{- fail (printf "%s can't be changed from %s to %s, because the first start has fixed it. %s" $value $fixed (get $wanted $value) $hint) }}
@@ -27,11 +27,9 @@ changes anything, also with `--no-hooks`. This file makes no object. upgrade.yam
   {{- fail (printf "replicas is not set, and its default would leave 3 of %v pods. %s" $running.pods $hint) }}
 {{- end }}
 {{- range $pod, $_ := $running.deleted }}
-  {{- range lookup "v1" "Pod" $namespace $pod | dig "status" "conditions" list }}
-    {{- if and (eq .type "Ready") (eq .status "True") }}
-      {{- $advice := printf "Run `quoral cluster leave %s`, commit the change, and wait until the pod is not ready" $pod }}
-      {{- fail (printf "replicas = %v would delete %s, which is still a member. %s. %s" $.Values.replicas $pod $advice $hint) }}
-    {{- end }}
+  {{- if lookup "v1" "Pod" $namespace $pod | include "quoral.isReady" }}
+    {{- $advice := printf "Run `quoral cluster leave %s`, commit the change, and wait until the pod is not ready" $pod }}
+    {{- fail (printf "replicas = %v would delete %s, which is still a member. %s. %s" $.Values.replicas $pod $advice $hint) }}
   {{- end }}
 {{- end }}
 

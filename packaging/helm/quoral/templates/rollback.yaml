@@ -10,6 +10,9 @@ a configuration that `config check` accepts. The hook asks no node, because a ro
 {{- $volumes := list (include "quoral.size" .) .Values.storage.className | compact | join "-" | replace "+" "" | trunc 150 }}
 {{- $security := include "quoral.mode" . | empty | ternary "off" "on" }}
 {{- $file := printf "replicas-%s_storage-%s_security-%s" (include "quoral.replicas" .) $volumes $security }}
+{{- if include "quoral.isAutomatic" . }}
+  {{- $file = printf "%s_automatic" $file }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -22,7 +22,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
     # The ConfigMap gets the new files only after this hook.
-    quoral/file: {{ include "quoral.file" (list . 0) | toJson }}
+    quoral/file: {{ include "quoral.file" (list . 0 1) | toJson }}
 spec:
   automountServiceAccountToken: false
   {{- with .Values.serviceAccountName }}

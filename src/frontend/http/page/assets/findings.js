@@ -163,9 +163,10 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
     staged.length > 0 && {
       topic: "staged", level: "note",
       title: staged.every((wish) => wish.change === "join") ? `${are(staged)} waiting to join` : `${count(staged.length, "change")} staged`,
-      advice: "Check `quoral cluster plan`, and commit it.",
+      advice: notes.automatic?.[0] ?? "Check `quoral cluster plan`, and commit it.",
       why: staged.map((wish) => `${wish.name}: ${wish.change} ${wish.detail}`),
     },
+    notes.automatic && staged.length === 0 && { topic: "automatic", level: "note", title: "Automatic changes are on hold", advice: notes.automatic[0] },
     notes.restores && {
       topic: "restores", level: "busy", title: `${are(restoring.map((name) => ({ name })))} closed for a restore`,
       advice: notes.restores.some((line) => line.includes("backup restore"))
@@ -184,7 +185,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
     },
     notes.upgrade && { topic: "upgrade", level: "busy", title: "An upgrade is not finished", advice: "It ends a while after all nodes run the new release." },
     notes.security && { topic: "security", level: "warn", title: "Security", advice: notes.security[0] },
-    notes.shape && { topic: "shape", level: "warn", title: "Links, voters or partitions", advice: notes.shape[0] },
+    notes.shape && { topic: "shape", level: "warn", title: "Links, voters, partitions or replicas", advice: notes.shape[0] },
     notes.maps && { topic: "maps", level: "note", title: "Cluster maps differ", advice: "If this lasts, open the page of another node." },
     notes.durability && {
       topic: "durability", level: "note", title: "A crash can lose the last writes", advice: "If that matters, set the durability to `always`.",

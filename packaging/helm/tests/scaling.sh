@@ -1,0 +1,52 @@
+# shellcheck shell=bash
+# Joins, leaves and zones that need no person.
+: "${chart:?}"
+
+few=config.bootstrap.partitions=32,resources.requests.cpu=100m
+
+test_the_cluster_follows_kubectl_scale() {
+  machines a b c
+  helm_does install quoral "$chart" --set "$few,config.dynamodb.listen=0.0.0.0:8000" --wait
+  quoral put greeting hello >/dev/null
+  start_load quoral dynamodb
+  scale_to 6
+  await has_zones 3
+  scale_to 3
+  # These two pods find the volumes of nodes that have left.
+  scale_to 5
+  stop_load
+  expect_no_crash
+}
+
+test_no_scale_leaves_a_pod_stuck() {
+  local old
+  machines a
+  helm_does install quoral "$chart" --set "$few,config.cluster.gather_ms=5s,firstNodes=4,replicas=4" --wait
+  quoral put greeting hello >/dev/null
+  await_rollout
+
+  # Three replicas need three nodes. The third pod waits, until it is wanted again.
+  old=$(field pod/quoral-2 .metadata.uid)
+  kubectl scale statefulset quoral --replicas 2 >/dev/null
+  kubectl wait pod quoral-3 --for delete --timeout 5m >/dev/null
+  await has_members 3
+  expect "$(field pod/quoral-2 .metadata.uid)" "$old"
+  kubectl scale statefulset quoral --replicas 3 >/dev/null
+  await is_replaced quoral-2 "$old"
+  await_rollout
+
+  kubectl scale statefulset quoral --replicas 0 >/dev/null
+  kubectl wait pod quoral-0 quoral-1 quoral-2 --for delete --timeout 50s >/dev/null
+  scale_to 4
+
+  # A pod whose node has left, and which is not stopped, joins again.
+  quoral cluster leave --self >/dev/null 2>&1
+  await prints "this node has left the cluster: it sets its storage aside" kubectl logs quoral-0
+  await has_members 4
+  await_rollout
+}
+
+is_replaced() {
+  local uid
+  uid=$(field "pod/$1" .metadata.uid) && [ "$uid" != "$2" ]
+}

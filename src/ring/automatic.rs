@@ -1,0 +1,175 @@
+//! Decides when the cluster commits the requests of its nodes without an operator, if `cluster.automatic` is set.
+//!
+//! A *request* is a staged change that a node has asked for itself: to join, to leave, or to get another zone
+//! (`src/ring/transition/requests.rs`). The commit is the same as an operator's, and names the version of the map that was judged.
+//!
+//! Rules:
+//! 1. **It gathers.** It commits when the staged changes have stayed the same for a while, so that data moves only once.
+//! 2. **It leaves a person alone.** A commit takes all that is staged. So it waits while a person has staged something, and during a hold.
+//! 3. **It waits while something is unsettled:** a change runs, releases differ, a node lacks data, or the change would wait for a node.
+//!    A node that leaves must be up, and must not keep the only copy of a sloppy write.
+//! 4. **It waits if the plan has a warning:** too few nodes, too little room, or fewer zones. Zones don't count if a node leaves,
+//!    because its machine goes away anyway.
+//! 5. **It forgets a newcomer that stays silent,** which would block all other requests. If that node runs, it asks again.
+//!
+//! It never removes a node that has not asked for that. All times are those of this node's monotonic clock, so a restart only
+//! delays a commit.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::history;
+use super::layout::ClusterMap;
+use super::served::{Handicaps, Working};
+use super::transition::plans::StagedChange;
+use super::transition::requests::Hold;
+use super::transition::room::KnownDisks;
+use crate::types::ids::NodeId;
+use crate::types::time::Mono;
+
+/// Rule 5. DNS may deny the name of a new pod for half a minute.
+pub const SILENT_FOR: Duration = Duration::from_secs(120);
+
+/// What the other nodes have just said.
+#[derive(Debug, Clone, Default)]
+pub struct Facts {
+    /// The members that take requests.
+    pub working: Working,
+    /// What is known about the disks.
+    pub disks: KnownDisks,
+    /// The newcomers that are not reached at their addresses.
+    pub silent: BTreeSet<NodeId>,
+    /// The members whose hints may be the only copies of sloppy writes.
+    pub keepers: BTreeSet<NodeId>,
+    /// Whether a member runs another release than this node.
+    pub releases_differ: bool,
+}
+
+/// The rule that holds the requests back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rule {
+    /// Rule 2.
+    Person,
+    /// Rule 3.
+    Unsettled,
+    /// Rule 4.
+    Warning,
+}
+
+impl Rule {
+    /// Its label in the metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Rule::Person => "person",
+            Rule::Unsettled => "unsettled",
+            Rule::Warning => "warning",
+        }
+    }
+}
+
+/// What happens to the requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// There is none.
+    Idle,
+    /// A hold lasts for so much longer. With zero, it is to be taken out of the map.
+    Held(Duration),
+    /// More requests may come for so much longer.
+    Gathers(Duration),
+    /// The text says why, for people.
+    Waits(Rule, String),
+    /// This request is to be withdrawn.
+    Forgets(StagedChange),
+    /// All requests are to be committed.
+    Commits,
+}
+
+/// Remembers since when the map has had its staged changes and its hold.
+#[derive(Debug, Clone)]
+pub struct Judge {
+    gathers_for: Duration,
+    staged: (Vec<StagedChange>, Mono),
+    hold: Option<(Hold, Mono)>,
+}
+
+impl Judge {
+    /// `gathers_for` is the time of rule 1.
+    pub fn new(gathers_for: Duration) -> Judge {
+        Judge { gathers_for, staged: (Vec::new(), Mono(0)), hold: None }
+    }
+
+    /// Judges by the map alone. `None` means that a commit is due, unless [`Judge::by_facts`] objects.
+    pub fn by_map(&mut self, now: Mono, map: &ClusterMap) -> Option<Verdict> {
+        let plans = &map.plans;
+        if self.staged.0 != plans.staged {
+            self.staged = (plans.staged.clone(), now);
+        }
+        if self.hold.map(|(hold, _)| hold) != plans.automation.hold {
+            self.hold = plans.automation.hold.map(|hold| (hold, now));
+        }
+        if let Some((hold, seen)) = self.hold {
+            return Some(Verdict::Held(hold.lasts.saturating_sub(between(seen, now))));
+        }
+        if !plans.staged.iter().any(|staged| plans.is_request(staged)) {
+            return Some(Verdict::Idle);
+        }
+        if let Some(staged) = plans.staged.iter().find(|staged| !plans.is_request(staged)) {
+            let why = format!("{} by a person, who must commit or clear that", history::staged(map, staged));
+            return Some(Verdict::Waits(Rule::Person, why));
+        }
+        if plans.change.is_some() {
+            return Some(Verdict::Waits(Rule::Unsettled, "another change is in progress".into()));
+        }
+        let left = self.gathers_for.saturating_sub(between(self.staged.1, now));
+        (!left.is_zero()).then_some(Verdict::Gathers(left))
+    }
+
+    /// Judges a map for which [`Judge::by_map`] has returned `None`.
+    pub fn by_facts(&self, now: Mono, map: &ClusterMap, facts: &Facts) -> Verdict {
+        if let Some(silent) = map.plans.newcomers().find(|newcomer| facts.silent.contains(&newcomer.id)) {
+            return match between(self.staged.1, now) >= SILENT_FOR {
+                true => Verdict::Forgets(StagedChange::Add(silent.clone())),
+                false => Verdict::Waits(Rule::Unsettled, format!("{} does not answer", silent.name)),
+            };
+        }
+        let next = match map.preview() {
+            Ok(next) => next,
+            Err(refusal) => return Verdict::Waits(Rule::Warning, refusal.to_string()),
+        };
+        if let Some(why) = unsettled(map, &next, facts) {
+            return Verdict::Waits(Rule::Unsettled, why);
+        }
+        let mut warning = map.lacks_room(&next, &facts.disks);
+        if leavers(map).next().is_none() {
+            warning = warning.or_else(|| map.zone_warning(&next));
+        }
+        warning.map_or(Verdict::Commits, |why| Verdict::Waits(Rule::Warning, why))
+    }
+}
+
+fn between(earlier: Mono, now: Mono) -> Duration {
+    Duration::from_micros(now.micros_since(earlier))
+}
+
+fn leavers(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
+    map.plans.staged.iter().filter_map(StagedChange::leaver)
+}
+
+/// Rule 3. `next` is the map that the commit would make.
+fn unsettled(map: &ClusterMap, next: &ClusterMap, facts: &Facts) -> Option<String> {
+    if facts.releases_differ || !map.level.brings().automation {
+        return Some("an upgrade is not finished".into());
+    }
+    let lacks_data = |of: &Handicaps| of.is_refilled || !of.unreadable(|_| true).is_empty();
+    if let Some((node, _)) = facts.working.iter().find(|(_, of)| lacks_data(of)) {
+        return Some(format!("{} does not have all its data yet", map.name_of(*node)));
+    }
+    let mut working = facts.working.clone();
+    working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
+    let away = leavers(map).find(|node| !working.contains_key(node));
+    if let Some(node) = away.or_else(|| next.obstacles(&working).into_keys().next()) {
+        return Some(format!("{} is down", map.name_of(node)));
+    }
+    let keeper = leavers(map).find(|node| facts.keepers.contains(node))?;
+    Some(format!("{} keeps hints that may be the only copies of writes", map.name_of(keeper)))
+}
