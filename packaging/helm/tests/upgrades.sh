@@ -16,7 +16,6 @@ upgrades_under_load() {
   expect_no_crash
 }
 
-# CI runs this one.
 test_it_is_installed_and_upgraded() {
   machines a b c
   helm_does install quoral "$chart" --set "$small" --wait
