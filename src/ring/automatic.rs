@@ -15,7 +15,7 @@
 //! It never removes a node that has not asked for that. All times are those of this node's monotonic clock, so a restart only
 //! delays a commit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::history;
@@ -41,8 +41,8 @@ pub struct Facts {
     pub silent: BTreeSet<NodeId>,
     /// The members whose hints may be the only copies of sloppy writes.
     pub keepers: BTreeSet<NodeId>,
-    /// Whether a member runs another release than this node.
-    pub releases_differ: bool,
+    /// The name of the release that each member runs, or ran last.
+    pub releases: BTreeMap<NodeId, String>,
 }
 
 /// The rule that holds the requests back.
@@ -157,7 +157,10 @@ fn leavers(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
 
 /// Rule 3. `next` is the map that the commit would make.
 fn unsettled(map: &ClusterMap, next: &ClusterMap, facts: &Facts) -> Option<String> {
-    if facts.releases_differ || !map.level.brings().automation {
+    // A pod that is scaled away during an upgrade keeps its old release until it has left.
+    let stay = facts.working.keys().filter(|node| !map.plans.lets_go(**node));
+    let releases: BTreeSet<&String> = stay.filter_map(|node| facts.releases.get(node)).collect();
+    if releases.len() > 1 || !map.level.brings().automation {
         return Some("an upgrade is not finished".into());
     }
     let lacks_data = |of: &Handicaps| of.is_refilled || !of.unreadable(|_| true).is_empty();

@@ -47,7 +47,8 @@ fn a_node_joins_leaves_and_returns_by_itself() {
     wait_for_zones(&at, &["a", "b", "c", "d"]);
     fourth.wait_ready();
 
-    let leave = |node: &Node| run(&["--endpoints", &node.client.to_string(), "cluster", "leave", "--self"], WITHIN).0;
+    let leave =
+        |node: &Node| run(&["--endpoints", &node.client.to_string(), "cluster", "leave", "--self"], WITHIN).0;
     let left = leave(&fourth);
     assert!(left.status.success(), "{}", said(&left));
     wait_for_zones(&at, &["a", "b", "c"]);

@@ -63,7 +63,7 @@ test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
   helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
   before=$(objects)
   helm_does upgrade "$release" "$chart" --reuse-values
-  expect "$(objects | grep -v -- '-rollback ' | sed 's/readyz?majority/readyz/')" "$before"
+  expect "$(objects | grep -v -- '-rollback ' | sed -E 's/\?majority|"serviceAccount(Name)?":"default",//g')" "$before"
 }
 
 test_pods_are_deleted_only_on_request() {
@@ -87,6 +87,9 @@ test_an_automatic_release_keeps_its_number_of_pods() {
   helm_does upgrade quoral "$chart" --set image.tag=next
   expect "$(field statefulset/quoral .spec.replicas)" 5
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --set automatic=false
+  helm_does upgrade quoral "$chart" --set automatic=false,replicas=5
+  expect "$(field statefulset/quoral .spec.template.spec.serviceAccountName)" default
+  helm_does upgrade quoral "$chart" --set automatic=true
   helm_refuses "must be true or false" upgrade quoral "$chart" --set automatic=yes
   await kubectl get pvc data-quoral-4
   kubectl delete statefulset quoral >/dev/null

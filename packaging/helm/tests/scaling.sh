@@ -46,6 +46,27 @@ test_no_scale_leaves_a_pod_stuck() {
   await_rollout
 }
 
+all_are_replaced() {
+  ! field pods '.items[*].metadata.deletionTimestamp' | grep -q .
+}
+
+test_a_scale_down_can_be_taken_back() {
+  machines a
+  helm_does install quoral "$chart" --set "$few,firstNodes=5,replicas=5" --wait
+  quoral put greeting hello >/dev/null
+  await_rollout
+  quoral cluster hold 1h >/dev/null
+  start_load quoral
+  kubectl scale statefulset quoral --replicas 3 >/dev/null
+  await prints "quoral-3 leaves" quoral cluster plan
+  await prints "quoral-4 leaves" quoral cluster plan
+  kubectl scale statefulset quoral --replicas 5 >/dev/null
+  await all_are_replaced
+  await has_members 5
+  await_rollout
+  stop_load
+}
+
 is_replaced() {
   local uid
   uid=$(field "pod/$1" .metadata.uid) && [ "$uid" != "$2" ]

@@ -2052,7 +2052,10 @@ pub struct ChangeNodesRequest {
     #[prost(uint64, optional, tag = "1")]
     pub if_version: ::core::option::Option<u64>,
     /// The first five, and `replicas`, only stage a change. A node joins by asking the cluster itself (`bootstrap.join`).
-    #[prost(oneof = "change_nodes_request::Change", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9")]
+    #[prost(
+        oneof = "change_nodes_request::Change",
+        tags = "2, 3, 4, 5, 6, 10, 7, 8, 9, 11, 12"
+    )]
     pub change: ::core::option::Option<change_nodes_request::Change>,
 }
 /// Nested message and enum types in `ChangeNodesRequest`.
@@ -2085,6 +2088,12 @@ pub mod change_nodes_request {
         /// yet.
         #[prost(message, tag = "9")]
         Abort(super::Abort),
+        /// The same as `leave`, but on behalf of the node itself. So the nodes commit it if they have `cluster.automatic`.
+        #[prost(string, tag = "11")]
+        RequestLeave(::prost::alloc::string::String),
+        /// Keeps the nodes from committing anything by themselves for this time. 0 ends such a hold.
+        #[prost(uint64, tag = "12")]
+        HoldMs(u64),
     }
 }
 /// A node takes over everything that another one owns. The other one leaves, and its id is banned.
@@ -2252,6 +2261,9 @@ pub struct PlanResponse {
     /// keyspace is sloppy.
     #[prost(string, repeated, tag = "9")]
     pub may_lose_writes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the nodes will do with the staged changes by themselves, or why they wait, as text for people. Empty if they will do nothing.
+    #[prost(string, tag = "10")]
+    pub automatic: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {}
@@ -2614,9 +2626,12 @@ pub struct StatusResponse {
     #[prost(message, optional, tag = "21")]
     pub histories: ::core::option::Option<HistoriesStatus>,
     /// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
-    /// too few partitions.
+    /// too few partitions or replicas.
     #[prost(string, repeated, tag = "22")]
     pub shape_notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same as in PlanResponse.
+    #[prost(string, tag = "23")]
+    pub automatic: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoriesStatus {

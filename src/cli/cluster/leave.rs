@@ -16,6 +16,10 @@ use crate::proto::{self, change_nodes_request::Change};
 
 /// Each look at the plan asks all nodes.
 const EVERY: Duration = Duration::from_secs(2);
+/// A newcomer answers only once its join is committed. If that happens, it must leave too, or the join would wait for it.
+const NEWCOMER_WITHIN: Duration = Duration::from_secs(45);
+/// Within this time the hooks of other pods notice that one has stopped.
+const TURN: Duration = Duration::from_secs(10);
 
 /// What a command still waits for, for people. `None` if it is done.
 type Awaited = Option<String>;
@@ -72,7 +76,9 @@ fn done(global: &Global, text: &str) -> CliResult {
 /// Lets the node that the client talks to leave, and waits until it has.
 pub async fn of_own_node(global: &Global, client: &Client) -> CliResult {
     if global.endpoints.len() > 1 {
-        return Err(CliError::usage("--self: needs exactly one address in --endpoints, that of the node that leaves"));
+        return Err(CliError::usage(
+            "--self: needs exactly one address in --endpoints, that of the node that leaves",
+        ));
     }
     let id = own_id(client).await?;
     let mut teller = Teller::default();
@@ -106,6 +112,7 @@ impl PreStopArgs {
     pub async fn run(self, global: &Global, client: &Client) -> CliResult {
         let pod = Pod::own()?;
         let began = Instant::now();
+        let mut hook = Hook { number: pod.number, id: None, began, rank: 0, calm_since: None };
         let mut teller = Teller::default();
         // Without any answer of Kubernetes, the node stays a member.
         let mut scale = Scale::Unknown;
@@ -114,16 +121,9 @@ impl PreStopArgs {
             let awaited = match scale {
                 Scale::Replicas(0) => None,
                 Scale::Replicas(replicas) if pod.number >= replicas => {
-                    match scale_down(client, pod.number).await {
-                        Ok(awaited) => awaited,
-                        // A newcomer that was never committed ends here.
-                        Err(_) if health::is_unready(client).await => None,
-                        Err(error) => Some(error.message),
-                    }
+                    hook.scale_down(client, replicas).await
                 }
-                Scale::Replicas(_) | Scale::Unknown => {
-                    health::may_stop(client, global).await.err().map(|error| error.message)
-                }
+                Scale::Replicas(_) | Scale::Unknown => hook.restart(global, client).await,
             };
             let Some(awaited) = awaited else { return done(global, "the pod may stop") };
             if began.elapsed() >= self.wait {
@@ -134,15 +134,54 @@ impl PreStopArgs {
     }
 }
 
+/// What `pre-stop` remembers between its rounds.
+struct Hook {
+    /// That of the pod.
+    number: u32,
+    /// That of the node, as soon as it has answered.
+    id: Option<String>,
+    began: Instant,
+    /// How many pods with lower numbers were scaled away together with this one.
+    rank: u32,
+    /// Since when the node may stop.
+    calm_since: Option<Instant>,
+}
+
+impl Hook {
+    async fn scale_down(&mut self, client: &Client, replicas: u32) -> Awaited {
+        self.rank = self.rank.max(self.number - replicas);
+        if self.id.is_none() {
+            self.id = own_id(client).await.ok();
+        }
+        match &self.id {
+            Some(id) => {
+                leave_if_spare(client, id, self.number).await.unwrap_or_else(|error| Some(error.message))
+            }
+            None if self.began.elapsed() >= NEWCOMER_WITHIN && health::is_unready(client).await => None,
+            None => Some("the node does not answer".into()),
+        }
+    }
+
+    /// If a scale-down is taken back, all its pods must restart. They take turns, or keys would lose their quorum.
+    async fn restart(&mut self, global: &Global, client: &Client) -> Awaited {
+        if let Err(error) = health::may_stop(client, global).await {
+            self.calm_since = None;
+            return Some(error.message);
+        }
+        let calm_for = self.calm_since.get_or_insert_with(Instant::now).elapsed();
+        (calm_for < TURN * self.rank).then(|| "pods with lower numbers restart first".into())
+    }
+}
+
 /// If too few nodes would stay, those with the lowest numbers remain members, because their pods are the first to come back.
-async fn scale_down(client: &Client, number: u32) -> Result<Awaited, CliError> {
-    let id = own_id(client).await?;
+async fn leave_if_spare(client: &Client, id: &str, number: u32) -> Result<Awaited, CliError> {
     let cluster = altered(client, 0).await?;
-    if let Some(proto::KeyspaceInfo { name, n, .. }) = cluster.keyspaces.iter().max_by_key(|keyspace| keyspace.n)
+    if let Some(proto::KeyspaceInfo { name, n, .. }) =
+        cluster.keyspaces.iter().max_by_key(|keyspace| keyspace.n)
         && *n > number
-        && cluster.member(&id).is_some()
+        && cluster.member(id).is_some()
     {
         return Ok(Some(format!("the keyspace {name} has {n} replicas, so the StatefulSet needs {n} pods")));
     }
-    go_on_leaving(client, &id).await
+    go_on_leaving(client, id).await
 }

@@ -38,7 +38,8 @@ fn split_name(name: &str) -> Option<(&str, u32)> {
 }
 
 fn variable(name: &str) -> Result<String, CliError> {
-    std::env::var(name).map_err(|_| CliError::usage(format!("{name} is not set: this command works only in a pod")))
+    std::env::var(name)
+        .map_err(|_| CliError::usage(format!("{name} is not set: this command works only in a pod")))
 }
 
 fn of_account(file: &str) -> Result<String, CliError> {
@@ -50,13 +51,17 @@ impl Pod {
     /// Fails outside a pod of a StatefulSet, or if the pod has no service account.
     pub fn own() -> Result<Pod, CliError> {
         let name = variable("POD_NAME")?;
-        let (set, number) = split_name(&name)
-            .ok_or_else(|| CliError::usage(format!("POD_NAME: is {name:?}, must end with the pod's number")))?;
+        let (set, number) = split_name(&name).ok_or_else(|| {
+            CliError::usage(format!("POD_NAME: is {name:?}, must end with the pod's number"))
+        })?;
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let port = variable("KUBERNETES_SERVICE_PORT")?;
         let namespace = of_account("namespace")?;
-        let url = format!("https://{host}:{port}/apis/apps/v1/namespaces/{}/statefulsets/{set}/scale", namespace.trim());
+        let url = format!(
+            "https://{host}:{port}/apis/apps/v1/namespaces/{}/statefulsets/{set}/scale",
+            namespace.trim()
+        );
 
         // This fails only if an earlier command of a shell has installed it.
         #[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
@@ -109,7 +114,10 @@ mod tests {
     #[test]
     fn only_a_scale_tells_the_number_of_pods() {
         let read = |status, body: &str| read_scale(status, body.as_bytes()).ok();
-        assert_eq!(read(StatusCode::OK, r#"{"kind":"Scale","spec":{"replicas":3}}"#), Some(Scale::Replicas(3)));
+        assert_eq!(
+            read(StatusCode::OK, r#"{"kind":"Scale","spec":{"replicas":3}}"#),
+            Some(Scale::Replicas(3))
+        );
         assert_eq!(read(StatusCode::OK, r#"{"kind":"Scale","spec":{}}"#), Some(Scale::Replicas(0)));
         assert_eq!(read(StatusCode::NOT_FOUND, r#"{"kind":"Status"}"#), Some(Scale::Unknown));
         assert_eq!(read(StatusCode::OK, "<html>"), None);

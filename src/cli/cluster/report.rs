@@ -255,6 +255,7 @@ mod tests {
             disk_bytes_after: 5 << 20,
         };
         let plan = proto::PlanResponse {
+            automatic: String::new(),
             map_version: 12,
             staged: vec![staged],
             moves: vec![moves],

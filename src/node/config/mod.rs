@@ -38,9 +38,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 pub use self::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, ClusterConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
-    LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
-    SecurityConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, ClusterConfig, Config, DynamodbConfig, HintsConfig,
+    HttpConfig, LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig,
+    RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
 };
 use self::values::Values;
 pub use self::values::{Problem, Source};

@@ -13,14 +13,15 @@ use std::path::Path;
 use std::str::FromStr;
 
 use super::parts::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, HintsConfig, HttpConfig,
-    LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig, RuntimeConfig,
-    ClusterConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, ClusterConfig, Config, DynamodbConfig, HintsConfig,
+    HttpConfig, LimitsConfig, ListenConfig, LogConfig, LogFormat, NodeConfig, RedisConfig, RepairConfig,
+    RuntimeConfig, StorageConfig, UpgradeConfig,
 };
 use super::values::{Source, Values};
 use super::{memory, security};
 use crate::net::delay::PeerDelay;
 use crate::storage::disk::EngineKind;
+use crate::types::hash;
 use crate::types::ids::{ClusterId, NodeId};
 use crate::types::limits;
 use crate::types::policy::{Durability, check_name};
@@ -174,12 +175,22 @@ fn read_node(values: &mut Values, file: &Path, is_joining: bool) -> Option<NodeC
 
 fn read_cluster(values: &mut Values) -> ClusterConfig {
     let gather = 0..=millis(limits::GATHER_MAX);
-    let zone = |text: &str| if text.is_empty() { Ok(None) } else { named("zone", text).map(Some) };
+    let zone =
+        |text: &str| if text.is_empty() { Ok(None) } else { named("zone", &shortened(text)).map(Some) };
     ClusterConfig {
         automatic: values.flag("cluster.automatic").unwrap_or(false),
         gather_ms: values.number("cluster.gather_ms", gather, "ms").unwrap_or(millis(limits::GATHER_DEFAULT)),
         zones: values.texts("cluster.zones", zone).into_iter().flatten().collect(),
     }
+}
+
+/// Kubernetes allows longer names for machines than a zone may have. Their hashes keep them apart.
+fn shortened(zone: &str) -> String {
+    if zone.len() <= limits::NAME_BYTES || !zone.is_ascii() {
+        return zone.to_owned();
+    }
+    let end = format!("-{:08x}", u32::from_be_bytes(hash::of(zone.as_bytes())));
+    format!("{}{end}", &zone[..limits::NAME_BYTES - end.len()])
 }
 
 fn read_listen(values: &mut Values) -> Option<ListenConfig> {

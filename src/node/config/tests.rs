@@ -332,3 +332,19 @@ fn a_bad_delay_of_a_peer_is_refused() {
         refuses(&format!("{GOOD}[listen]\npeer_delays = [{delay:?}]"), &[], &["listen.peer_delays", rule]);
     }
 }
+
+#[test]
+fn an_automatic_node_asks_for_the_first_zone_that_its_platform_knows() {
+    let zone = |automatic, zones: &str| {
+        let variables = [
+            ("QUORAL_CLUSTER_AUTOMATIC", automatic),
+            ("QUORAL_CLUSTER_ZONES", zones),
+            ("QUORAL_CLUSTER_NAME", "x"),
+        ];
+        check(GOOD, &variables).expect("valid").cluster.zone().map(str::to_owned)
+    };
+    assert_eq!([zone("true", "1,m1"), zone("true", ",m1")], [Some("1".into()), Some("m1".into())]);
+    assert_eq!([zone("true", ","), zone("false", "a,m1")], [None, None]);
+    let long = |last| zone("true", &format!(",{}{last}", "m".repeat(252)));
+    assert_ne!(long('1'), long('2'), "machines with long names keep zones of their own");
+}

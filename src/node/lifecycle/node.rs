@@ -375,7 +375,8 @@ impl Node {
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
         if config.cluster.automatic {
             let zone = config.cluster.zone().map(str::to_owned);
-            node.tasks.spawn("automatic", automatic::run(node.service.clone(), zone, node.admission.subscribe()));
+            node.tasks
+                .spawn("automatic", automatic::run(node.service.clone(), zone, node.admission.subscribe()));
         }
         if let Some(tls) = core.env.tls.clone() {
             node.tasks.spawn("rekey", rekey::run(tls, core.links.clone()));

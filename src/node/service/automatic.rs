@@ -24,12 +24,15 @@ impl NodeService {
     async fn facts(&self, map: &ClusterMap) -> Facts {
         let (observed, silent) = tokio::join!(self.observe(map), self.probe_newcomers(map));
         let members = || map.layout.members.iter().map(|member| member.id);
-        let own = Release::own().name;
-        let differs = |node| self.coordinator.links.release(node).is_some_and(|release| release.name != own);
-        let may_keep = |node: &_| observed.hints.only_copies_on(*node) > 0 || observed.hints.silent.contains(node);
+        let release_of = |node| match node == self.me() {
+            true => Some(Release::own().name),
+            false => self.coordinator.links.release(node).map(|release| release.name),
+        };
+        let may_keep =
+            |node: &_| observed.hints.only_copies_on(*node) > 0 || observed.hints.silent.contains(node);
         Facts {
             keepers: members().filter(may_keep).collect(),
-            releases_differ: members().filter(|node| observed.working.contains_key(node)).any(differs),
+            releases: members().filter_map(|node| Some((node, release_of(node)?))).collect(),
             working: observed.working,
             disks: observed.disks,
             silent,
@@ -71,7 +74,8 @@ impl NodeService {
 
     /// Returns whether the map is as the edit wants it. Another map that was decided after `map` prevents the edit.
     async fn edit_by_itself(&self, map: &ClusterMap, edit: ClusterEdit) -> bool {
-        let Ok(edited) = self.maps.edit_cluster(&self.coordinator.links, &edit, Some(map.version)).await else {
+        let Ok(edited) = self.maps.edit_cluster(&self.coordinator.links, &edit, Some(map.version)).await
+        else {
             return false;
         };
         if edited.version != map.version {
@@ -107,7 +111,8 @@ pub async fn run(node: Arc<NodeService>, zone: Option<String>, mut admitted: wat
     loop {
         let map = maps.borrow_and_update().clone();
         let for_zone = zone.as_ref().and_then(|zone| map.edit_for_zone(me, zone));
-        let is_idle = node.verdict_by_map(&map) == Some(Verdict::Idle) && for_zone.is_none() && !has_old_leave;
+        let is_idle =
+            node.verdict_by_map(&map) == Some(Verdict::Idle) && for_zone.is_none() && !has_old_leave;
         let mut rule = None;
         if has_old_leave {
             has_old_leave = !node.edit_by_itself(&map, ClusterEdit::Withdraw(leave_of(me))).await;

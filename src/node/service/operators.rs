@@ -19,8 +19,8 @@ use crate::api::top::ClusterTop;
 use crate::api::valid::Valid;
 use crate::api::{
     ChangeKeyspaceError, ChangeNodesError, ChangeUserError, ClusterHandler, CreateKeyspaceError,
-    ExplainRequest, ExplainView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView,
-    Observed, RepairProgress, RepairRequest, ReplicaView, StatusView, UserChanged, UserRequest,
+    ExplainRequest, ExplainView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView, Observed,
+    RepairProgress, RepairRequest, ReplicaView, StatusView, UserChanged, UserRequest,
 };
 use crate::gossip::membership::Liveness;
 use crate::net::transport::BoxFuture;

@@ -71,7 +71,8 @@ impl ClusterMap {
     /// Refuses a leave that could never be committed, because it would block all other requests.
     pub(super) fn check_request(&self, request: &StagedChange) -> Result<(), Invalid> {
         let Some(leaver) = request.leaver() else { return Ok(()) };
-        let stay = self.known_nodes().filter(|node| node.id != leaver && !self.plans.lets_go(node.id)).count();
+        let stay =
+            self.known_nodes().filter(|node| node.id != leaver && !self.plans.lets_go(node.id)).count();
         let n = self.most_replicas();
         if stay < usize::from(n) {
             let problem = format!(

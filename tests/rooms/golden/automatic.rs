@@ -34,16 +34,13 @@ pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
 
 impl Script {
     fn facts(&self, words: &[&str]) -> Facts {
-        let named = |key: &str| BTreeSet::from_iter(options(words).get(key).map_or(Vec::new(), |text| nodes(text)));
-        let mut facts = Facts {
-            silent: named("silent"),
-            keepers: named("keeper"),
-            releases_differ: words.contains(&"upgrading"),
-            ..Facts::default()
-        };
+        let named =
+            |key: &str| BTreeSet::from_iter(options(words).get(key).map_or(Vec::new(), |text| nodes(text)));
+        let mut facts = Facts { silent: named("silent"), keepers: named("keeper"), ..Facts::default() };
         for member in self.map.layout.members.iter().filter(|member| !named("down").contains(&member.id)) {
             let is_refilled = named("refilled").contains(&member.id);
             facts.working.insert(member.id, Handicaps { is_refilled, ..Handicaps::default() });
+            facts.releases.insert(member.id, named("older").contains(&member.id).to_string());
             facts.disks.held.insert(member.id, 100 << 30);
         }
         for small in named("small") {
@@ -69,12 +66,16 @@ impl Script {
         let verdict = verdict.unwrap_or_else(|| self.judge.by_facts(now, &self.map, &self.facts(words)));
         let (said, edit) = match verdict {
             Verdict::Idle => ("idle".into(), None),
-            Verdict::Held(Duration::ZERO) => ("ends the hold".into(), Some(ClusterEdit::Hold(Duration::ZERO))),
+            Verdict::Held(Duration::ZERO) => {
+                ("ends the hold".into(), Some(ClusterEdit::Hold(Duration::ZERO)))
+            }
             Verdict::Held(left) => (format!("held for {} s", left.as_secs_f64().round()), None),
             Verdict::Gathers(left) => (format!("gathers for {} s", left.as_secs_f64().round()), None),
             Verdict::Waits(rule, why) => (format!("waits ({}): {why}", rule.name()), None),
             Verdict::Forgets(request) => ("forgets a newcomer".into(), Some(ClusterEdit::Withdraw(request))),
-            Verdict::Commits => (format!("commits {}", self.map.plans.staged.len()), Some(ClusterEdit::Commit(now.0))),
+            Verdict::Commits => {
+                (format!("commits {}", self.map.plans.staged.len()), Some(ClusterEdit::Commit(now.0)))
+            }
         };
         [vec![said], edit.map_or(Vec::new(), |edit| self.edit(&edit))].concat()
     }

@@ -130,6 +130,8 @@ type ChangeNodesRequest struct {
 	//	*ChangeNodesRequest_Commit
 	//	*ChangeNodesRequest_Clear
 	//	*ChangeNodesRequest_Abort
+	//	*ChangeNodesRequest_RequestLeave
+	//	*ChangeNodesRequest_HoldMs
 	Change        isChangeNodesRequest_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -260,6 +262,24 @@ func (x *ChangeNodesRequest) GetAbort() *Abort {
 	return nil
 }
 
+func (x *ChangeNodesRequest) GetRequestLeave() string {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeNodesRequest_RequestLeave); ok {
+			return x.RequestLeave
+		}
+	}
+	return ""
+}
+
+func (x *ChangeNodesRequest) GetHoldMs() uint64 {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeNodesRequest_HoldMs); ok {
+			return x.HoldMs
+		}
+	}
+	return 0
+}
+
 type isChangeNodesRequest_Change interface {
 	isChangeNodesRequest_Change()
 }
@@ -307,6 +327,16 @@ type ChangeNodesRequest_Abort struct {
 	Abort *Abort `protobuf:"bytes,9,opt,name=abort,proto3,oneof"`
 }
 
+type ChangeNodesRequest_RequestLeave struct {
+	// The same as `leave`, but on behalf of the node itself. So the nodes commit it if they have `cluster.automatic`.
+	RequestLeave string `protobuf:"bytes,11,opt,name=request_leave,json=requestLeave,proto3,oneof"`
+}
+
+type ChangeNodesRequest_HoldMs struct {
+	// Keeps the nodes from committing anything by themselves for this time. 0 ends such a hold.
+	HoldMs uint64 `protobuf:"varint,12,opt,name=hold_ms,json=holdMs,proto3,oneof"`
+}
+
 func (*ChangeNodesRequest_Leave) isChangeNodesRequest_Change() {}
 
 func (*ChangeNodesRequest_Remove) isChangeNodesRequest_Change() {}
@@ -324,6 +354,10 @@ func (*ChangeNodesRequest_Commit) isChangeNodesRequest_Change() {}
 func (*ChangeNodesRequest_Clear) isChangeNodesRequest_Change() {}
 
 func (*ChangeNodesRequest_Abort) isChangeNodesRequest_Change() {}
+
+func (*ChangeNodesRequest_RequestLeave) isChangeNodesRequest_Change() {}
+
+func (*ChangeNodesRequest_HoldMs) isChangeNodesRequest_Change() {}
 
 // A node takes over everything that another one owns. The other one leaves, and its id is banned.
 type ReplaceNode struct {
@@ -1102,6 +1136,8 @@ type PlanResponse struct {
 	// The names of the leaving nodes that may take acknowledged writes along: they keep only copies, or do not answer while a
 	// keyspace is sloppy.
 	MayLoseWrites []string `protobuf:"bytes,9,rep,name=may_lose_writes,json=mayLoseWrites,proto3" json:"may_lose_writes,omitempty"`
+	// What the nodes will do with the staged changes by themselves, or why they wait, as text for people. Empty if they will do nothing.
+	Automatic     string `protobuf:"bytes,10,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1197,6 +1233,13 @@ func (x *PlanResponse) GetMayLoseWrites() []string {
 		return x.MayLoseWrites
 	}
 	return nil
+}
+
+func (x *PlanResponse) GetAutomatic() string {
+	if x != nil {
+		return x.Automatic
+	}
+	return ""
 }
 
 type StatusRequest struct {
@@ -2527,8 +2570,10 @@ type StatusResponse struct {
 	// Not set by releases below level 14.
 	Histories *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
 	// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
-	// too few partitions.
-	ShapeNotes    []string `protobuf:"bytes,22,rep,name=shape_notes,json=shapeNotes,proto3" json:"shape_notes,omitempty"`
+	// too few partitions or replicas.
+	ShapeNotes []string `protobuf:"bytes,22,rep,name=shape_notes,json=shapeNotes,proto3" json:"shape_notes,omitempty"`
+	// The same as in PlanResponse.
+	Automatic     string `protobuf:"bytes,23,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2715,6 +2760,13 @@ func (x *StatusResponse) GetShapeNotes() []string {
 		return x.ShapeNotes
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetAutomatic() string {
+	if x != nil {
+		return x.Automatic
+	}
+	return ""
 }
 
 type HistoriesStatus struct {
@@ -5745,7 +5797,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
 	"\vfounding_id\x18\x02 \x01(\tR\n" +
-	"foundingId\"\xbc\x03\n" +
+	"foundingId\"\xfe\x03\n" +
 	"\x12ChangeNodesRequest\x12\"\n" +
 	"\n" +
 	"if_version\x18\x01 \x01(\x04H\x01R\tifVersion\x88\x01\x01\x12\x16\n" +
@@ -5758,7 +5810,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	" \x01(\v2\x1b.quoral.v1.KeyspaceReplicasH\x00R\breplicas\x12\x18\n" +
 	"\x06commit\x18\a \x01(\x04H\x00R\x06commit\x12(\n" +
 	"\x05clear\x18\b \x01(\v2\x10.quoral.v1.ClearH\x00R\x05clear\x12(\n" +
-	"\x05abort\x18\t \x01(\v2\x10.quoral.v1.AbortH\x00R\x05abortB\b\n" +
+	"\x05abort\x18\t \x01(\v2\x10.quoral.v1.AbortH\x00R\x05abort\x12%\n" +
+	"\rrequest_leave\x18\v \x01(\tH\x00R\frequestLeave\x12\x19\n" +
+	"\ahold_ms\x18\f \x01(\x04H\x00R\x06holdMsB\b\n" +
 	"\x06changeB\r\n" +
 	"\v_if_version\"1\n" +
 	"\vReplaceNode\x12\x10\n" +
@@ -5813,7 +5867,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\bEstimate\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x04R\aseconds\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12(\n" +
-	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\xfd\x02\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\x9b\x03\n" +
 	"\fPlanResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12/\n" +
@@ -5824,7 +5878,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\twaits_for\x18\x06 \x03(\v2\x13.quoral.v1.ObstacleR\bwaitsFor\x12\x1a\n" +
 	"\bwarnings\x18\a \x03(\tR\bwarnings\x12/\n" +
 	"\bestimate\x18\b \x01(\v2\x13.quoral.v1.EstimateR\bestimate\x12&\n" +
-	"\x0fmay_lose_writes\x18\t \x03(\tR\rmayLoseWrites\"\x0f\n" +
+	"\x0fmay_lose_writes\x18\t \x03(\tR\rmayLoseWrites\x12\x1c\n" +
+	"\tautomatic\x18\n" +
+	" \x01(\tR\tautomatic\"\x0f\n" +
 	"\rStatusRequest\"i\n" +
 	"\x06Refill\x12\x14\n" +
 	"\x05trees\x18\x01 \x01(\x04R\x05trees\x12\x12\n" +
@@ -5949,7 +6005,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\rR\adamaged\x12+\n" +
-	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xde\x06\n" +
+	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xfc\x06\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -5980,7 +6036,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x05sites\x18\x14 \x03(\v2\x15.quoral.v1.SiteStatusR\x05sites\x128\n" +
 	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\x12\x1f\n" +
 	"\vshape_notes\x18\x16 \x03(\tR\n" +
-	"shapeNotes\"\xdb\x01\n" +
+	"shapeNotes\x12\x1c\n" +
+	"\tautomatic\x18\x17 \x01(\tR\tautomatic\"\xdb\x01\n" +
 	"\x0fHistoriesStatus\x12\x1b\n" +
 	"\twindow_ms\x18\x01 \x01(\x04R\bwindowMs\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x124\n" +
@@ -6474,6 +6531,8 @@ func file_quoral_v1_cluster_proto_init() {
 		(*ChangeNodesRequest_Commit)(nil),
 		(*ChangeNodesRequest_Clear)(nil),
 		(*ChangeNodesRequest_Abort)(nil),
+		(*ChangeNodesRequest_RequestLeave)(nil),
+		(*ChangeNodesRequest_HoldMs)(nil),
 	}
 	file_quoral_v1_cluster_proto_msgTypes[34].OneofWrappers = []any{}
 	file_quoral_v1_cluster_proto_msgTypes[45].OneofWrappers = []any{}

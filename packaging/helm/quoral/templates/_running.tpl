@@ -67,7 +67,8 @@ An object in JSON. It lacks the first three fields if there is no ConfigMap, or 
   {{- $host := $line | trimPrefix "advertise_client = \"" | trimSuffix "." | lower }}
   {{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
   {{- $hasHook := dig "spec" "containers" list $found | toJson | contains "\"pre-stop\"" }}
-  {{- if not (and $isAutomatic $hasHook (include "quoral.isReady" $found)) }}
+  {{- $hasTime := gt (dig "spec" "terminationGracePeriodSeconds" 0 $found | int) 120 }}
+  {{- if not (and $isAutomatic $hasHook $hasTime (include "quoral.isReady" $found)) }}
     {{- $_ := set $deleted $pod ($host | default (printf "%s.%s-nodes.%s.svc" $pod $name $.Release.Namespace)) }}
   {{- end }}
 {{- end }}

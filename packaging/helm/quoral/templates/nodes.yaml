@@ -29,15 +29,9 @@ spec:
     spec:
       # The service's variables look like settings of Quoral.
       enableServiceLinks: false
-      {{- if $isAutomatic }}
-      automountServiceAccountToken: true
-      serviceAccountName: {{ .Values.serviceAccountName | default (printf "%s-nodes" $name) | quote }}
-      {{- else }}
-      automountServiceAccountToken: false
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
-      {{- end }}
+      automountServiceAccountToken: {{ not (empty $isAutomatic) }}
+      # Kubernetes keeps the earlier name if this is left out.
+      serviceAccountName: {{ .Values.serviceAccountName | default (empty $isAutomatic | ternary "default" (printf "%s-nodes" $name)) | quote }}
       terminationGracePeriodSeconds: {{ add $stopWait 60 }}
       securityContext:
         runAsNonRoot: true

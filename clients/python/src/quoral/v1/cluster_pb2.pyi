@@ -18,7 +18,7 @@ class IdentifyResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., founding_id: _Optional[str] = ...) -> None: ...
 
 class ChangeNodesRequest(_message.Message):
-    __slots__ = ("if_version", "leave", "remove", "replace", "weight", "zone", "replicas", "commit", "clear", "abort")
+    __slots__ = ("if_version", "leave", "remove", "replace", "weight", "zone", "replicas", "commit", "clear", "abort", "request_leave", "hold_ms")
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
     LEAVE_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -29,6 +29,8 @@ class ChangeNodesRequest(_message.Message):
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     CLEAR_FIELD_NUMBER: _ClassVar[int]
     ABORT_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_LEAVE_FIELD_NUMBER: _ClassVar[int]
+    HOLD_MS_FIELD_NUMBER: _ClassVar[int]
     if_version: int
     leave: str
     remove: str
@@ -39,7 +41,9 @@ class ChangeNodesRequest(_message.Message):
     commit: int
     clear: Clear
     abort: Abort
-    def __init__(self, if_version: _Optional[int] = ..., leave: _Optional[str] = ..., remove: _Optional[str] = ..., replace: _Optional[_Union[ReplaceNode, _Mapping]] = ..., weight: _Optional[_Union[NodeWeight, _Mapping]] = ..., zone: _Optional[_Union[NodeZone, _Mapping]] = ..., replicas: _Optional[_Union[KeyspaceReplicas, _Mapping]] = ..., commit: _Optional[int] = ..., clear: _Optional[_Union[Clear, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ...) -> None: ...
+    request_leave: str
+    hold_ms: int
+    def __init__(self, if_version: _Optional[int] = ..., leave: _Optional[str] = ..., remove: _Optional[str] = ..., replace: _Optional[_Union[ReplaceNode, _Mapping]] = ..., weight: _Optional[_Union[NodeWeight, _Mapping]] = ..., zone: _Optional[_Union[NodeZone, _Mapping]] = ..., replicas: _Optional[_Union[KeyspaceReplicas, _Mapping]] = ..., commit: _Optional[int] = ..., clear: _Optional[_Union[Clear, _Mapping]] = ..., abort: _Optional[_Union[Abort, _Mapping]] = ..., request_leave: _Optional[str] = ..., hold_ms: _Optional[int] = ...) -> None: ...
 
 class ReplaceNode(_message.Message):
     __slots__ = ("old", "new")
@@ -164,7 +168,7 @@ class Estimate(_message.Message):
     def __init__(self, seconds: _Optional[int] = ..., bytes: _Optional[int] = ..., bytes_per_second: _Optional[int] = ...) -> None: ...
 
 class PlanResponse(_message.Message):
-    __slots__ = ("map_version", "staged", "moves", "problem", "change", "waits_for", "warnings", "estimate", "may_lose_writes")
+    __slots__ = ("map_version", "staged", "moves", "problem", "change", "waits_for", "warnings", "estimate", "may_lose_writes", "automatic")
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
     STAGED_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
@@ -174,6 +178,7 @@ class PlanResponse(_message.Message):
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     ESTIMATE_FIELD_NUMBER: _ClassVar[int]
     MAY_LOSE_WRITES_FIELD_NUMBER: _ClassVar[int]
+    AUTOMATIC_FIELD_NUMBER: _ClassVar[int]
     map_version: int
     staged: _containers.RepeatedCompositeFieldContainer[StagedChange]
     moves: _containers.RepeatedCompositeFieldContainer[NodeMoves]
@@ -183,7 +188,8 @@ class PlanResponse(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     estimate: Estimate
     may_lose_writes: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, map_version: _Optional[int] = ..., staged: _Optional[_Iterable[_Union[StagedChange, _Mapping]]] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., problem: _Optional[str] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., estimate: _Optional[_Union[Estimate, _Mapping]] = ..., may_lose_writes: _Optional[_Iterable[str]] = ...) -> None: ...
+    automatic: str
+    def __init__(self, map_version: _Optional[int] = ..., staged: _Optional[_Iterable[_Union[StagedChange, _Mapping]]] = ..., moves: _Optional[_Iterable[_Union[NodeMoves, _Mapping]]] = ..., problem: _Optional[str] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., waits_for: _Optional[_Iterable[_Union[Obstacle, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., estimate: _Optional[_Union[Estimate, _Mapping]] = ..., may_lose_writes: _Optional[_Iterable[str]] = ..., automatic: _Optional[str] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ()
@@ -410,7 +416,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ..., size: _Optional[_Union[KeyspaceSize, _Mapping]] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites", "histories", "shape_notes")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites", "histories", "shape_notes", "automatic")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -433,6 +439,7 @@ class StatusResponse(_message.Message):
     SITES_FIELD_NUMBER: _ClassVar[int]
     HISTORIES_FIELD_NUMBER: _ClassVar[int]
     SHAPE_NOTES_FIELD_NUMBER: _ClassVar[int]
+    AUTOMATIC_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -455,7 +462,8 @@ class StatusResponse(_message.Message):
     sites: _containers.RepeatedCompositeFieldContainer[SiteStatus]
     histories: HistoriesStatus
     shape_notes: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ..., shape_notes: _Optional[_Iterable[str]] = ...) -> None: ...
+    automatic: str
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ..., shape_notes: _Optional[_Iterable[str]] = ..., automatic: _Optional[str] = ...) -> None: ...
 
 class HistoriesStatus(_message.Message):
     __slots__ = ("window_ms", "bytes", "histories", "restoring", "failed_restores")
