@@ -27,7 +27,6 @@ ROUND_TRIP_SECONDS = 0.002
 PROXY = 5
 HELD_KEYS = 20
 FAULTS_OF_A_KIND = 7
-SIZES = (3, 6, 12)
 # These keys are written at an interval. A key has the most receipts after 32 writes, so the later rounds count.
 RENEWED_KEYS = 2_000
 RENEWAL_SECONDS = 5
@@ -191,16 +190,6 @@ def measure_faults(run: Run) -> None:
                 print(f"=> a write after its key's holder {fault}: median {median:.0f} ms, at most {max(times):.0f} ms")
 
 
-def measure_sizes(run: Run) -> None:
-    """The CPU time of an idle cluster is not subtracted."""
-    for nodes in SIZES:
-        with run.cluster("now", nodes) as cluster:
-            start(cluster)
-            for title, load in list(LOADS.items())[:-1]:
-                load(cluster, 1)
-                print(f"=> {title} on {nodes} nodes: CPU {load(cluster, run.seconds or 2)['server_cpu_us']:.0f} µs")
-
-
 def renew_keys(cluster: Cluster, rounds: int) -> None:
     ports = [int(cluster.address(node, 3).split(":")[1]) for node in cluster.first]
     for _ in range(rounds):
@@ -224,5 +213,5 @@ def measure_receipts(run: Run) -> None:
 def measure(run: Run) -> None:
     if not shutil.which("wrk"):
         sys.exit("bench: there is no program 'wrk'")
-    for part in (measure_costs, measure_latency, measure_faults, measure_sizes, measure_receipts):
+    for part in (measure_costs, measure_latency, measure_faults, measure_receipts):
         part(run)
