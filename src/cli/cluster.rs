@@ -1,5 +1,6 @@
 //! `cluster`: changes the nodes of the cluster, and `transfers`: shows what moves because of that.
 
+mod calls;
 mod leave;
 mod pod;
 pub mod report;
@@ -10,20 +11,17 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::time::Instant;
 
+use self::calls::{EVERY, FAILURES, altered, make, plan};
 use self::leave::PreStopArgs;
 use self::report::{change_text, to_json, to_text, waits_text};
 use super::client::Client;
 use super::global::{Global, parse_duration, whole};
-use super::output::{self, CliError, CliResult, Exit, Op, note};
+use super::output::{self, CliError, CliResult, Exit, note};
 use super::progress::Progress;
 use crate::proto::{self, change_nodes_request::Change};
 use crate::report::status::json::change_json;
 use crate::types::limits::{N_MAX, WEIGHT_MAX};
 
-/// How often `cluster commit` looks whether the change is complete.
-const EVERY: Duration = Duration::from_millis(500);
-/// How many times in a row the nodes may be unreachable until `cluster commit` gives up.
-const FAILURES: u32 = 20;
 /// How often `cluster commit` looks at a change before it says which nodes the change waits for.
 const PATIENCE: u32 = 20;
 
@@ -193,25 +191,6 @@ impl TransfersArgs {
     }
 }
 
-async fn plan(client: &Client) -> Result<proto::PlanResponse, CliError> {
-    let ask = |mut cluster: super::client::Cluster| async move { cluster.plan(proto::PlanRequest {}).await };
-    client.call_cluster(Op::Read, ask).await
-}
-
-/// Asks for a change. It may be sent again, because making it twice does the same as making it once.
-async fn make(
-    client: &Client,
-    change: Change,
-    if_version: Option<u64>,
-) -> Result<proto::PlanResponse, CliError> {
-    let request = proto::ChangeNodesRequest { if_version, change: Some(change) };
-    let ask = |mut cluster: super::client::Cluster| {
-        let request = request.clone();
-        async move { cluster.change_nodes(request).await }
-    };
-    client.call_cluster(Op::NamedWrite, ask).await
-}
-
 /// Waits until this node has asked to join, and shows the plan.
 async fn join(global: &Global, client: &Client, node: &str) -> CliResult {
     let is_it = |staged: &proto::StagedChange| {
@@ -293,59 +272,6 @@ impl CommitArgs {
     }
 }
 
-/// What a change of the nodes can alter: the members, and how many replicas each keyspace has.
-struct Altered {
-    members: Vec<proto::LayoutMember>,
-    keyspaces: Vec<proto::KeyspaceInfo>,
-}
-
-impl Altered {
-    fn member(&self, node: &str) -> Option<&proto::LayoutMember> {
-        self.members.iter().find(|member| member.node_id == node)
-    }
-
-    /// Whether something in the plan is not as it was staged, although the change is over. Then the change was aborted,
-    /// maybe so quickly that no answer has said so.
-    fn lacks(&self, staged: &[proto::StagedChange]) -> bool {
-        staged.iter().any(|staged| {
-            let member = self.member(&staged.node_id);
-            match &*staged.change {
-                "join" => member.is_none(),
-                "leave" | "remove" | "replace" => member.is_some(),
-                "weight" => member.is_some_and(|member| member.weight.to_string() != staged.detail),
-                "zone" => member.is_some_and(|member| member.zone != staged.detail),
-                // The detail begins with the number of replicas: "4, r = 3, w = 3".
-                "replicas" => self.keyspaces.iter().any(|keyspace| {
-                    keyspace.name == staged.name
-                        && staged.detail.split(',').next() != Some(&keyspace.n.to_string())
-                }),
-                _ => false,
-            }
-        })
-    }
-}
-
-/// Reads the members and keyspaces in the cluster map with this version, or in a later one.
-async fn altered(client: &Client, version: u64) -> Result<Altered, CliError> {
-    for _ in 0..FAILURES {
-        let layout = |mut cluster: super::client::Cluster| async move {
-            cluster.layout(proto::LayoutRequest {}).await
-        };
-        let keyspaces = |mut cluster: super::client::Cluster| async move {
-            cluster.list_keyspaces(proto::ListKeyspacesRequest {}).await
-        };
-        let layout = client.call_cluster(Op::Read, layout).await?;
-        let keyspaces = client.call_cluster(Op::Read, keyspaces).await?;
-        if layout.map_version >= version && keyspaces.map_version >= version {
-            return Ok(Altered { members: layout.members, keyspaces: keyspaces.keyspaces });
-        }
-        tokio::time::sleep(EVERY).await;
-    }
-    Err(CliError::error(
-        "the change is over, but the node that answers does not know its end: see `quoral status`",
-    ))
-}
-
 /// Waits until the change that began with the cluster map `begun` is over, and shows its progress. Returns the last
 /// plan, and whether the change was aborted.
 async fn follow(
@@ -399,43 +325,4 @@ fn show(global: &Global, plan: &proto::PlanResponse) -> CliResult {
         output::print(to_text(plan))?;
     }
     Ok(Exit::Done)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_change_that_left_things_as_they_were_was_aborted() {
-        let member = |id: &str| proto::LayoutMember {
-            node_id: id.into(),
-            zone: "z1".into(),
-            weight: 2,
-            ..Default::default()
-        };
-        let carts = proto::KeyspaceInfo { name: "carts".into(), n: 3, ..Default::default() };
-        let altered = Altered { members: vec![member("a1"), member("a2")], keyspaces: vec![carts] };
-        let cases = [
-            ("join", "a1", "host:7401", false),
-            ("join", "a3", "host:7401", true),
-            ("leave", "a2", "", true),
-            ("remove", "a3", "", false),
-            ("replace", "a1", "n4", true),
-            ("weight", "a1", "2", false),
-            ("weight", "a1", "3", true),
-            ("zone", "a1", "z1", false),
-            ("zone", "a1", "z2", true),
-            ("replicas", "", "3, r = 2, w = 2", false),
-            ("replicas", "", "4, r = 3, w = 3", true),
-        ];
-        for (change, node, detail, is_aborted) in cases {
-            let staged = proto::StagedChange {
-                node_id: node.into(),
-                name: "carts".into(),
-                change: change.into(),
-                detail: detail.into(),
-            };
-            assert_eq!(altered.lacks(&[staged]), is_aborted, "{change} {node} {detail}");
-        }
-    }
 }

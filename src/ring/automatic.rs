@@ -21,9 +21,9 @@ use std::time::Duration;
 use super::history;
 use super::layout::ClusterMap;
 use super::served::{Handicaps, Working};
-use super::transition::plans::StagedChange;
-use super::transition::requests::Hold;
+use super::transition::plans::{Hold, StagedChange};
 use super::transition::room::KnownDisks;
+use super::transition::staging::ClusterEdit;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
@@ -144,6 +144,21 @@ impl Judge {
             warning = warning.or_else(|| map.zone_warning(&next));
         }
         warning.map_or(Verdict::Commits, |why| Verdict::Waits(Rule::Warning, why))
+    }
+}
+
+impl ClusterMap {
+    /// What a member must do so that the map gets the zone in which it runs, or keeps it.
+    pub fn edit_for_zone(&self, node: NodeId, zone: &str) -> Option<ClusterEdit> {
+        if !self.level.brings().automation || self.plans.change.is_some() {
+            return None;
+        }
+        let wanted = StagedChange::Zone(node, zone.to_owned());
+        if self.member(node)?.zone == zone {
+            let outdated = self.plans.automation.requests.iter().find(|request| wanted.replaces(request));
+            return outdated.cloned().map(ClusterEdit::Withdraw);
+        }
+        (!self.plans.ignores(&wanted)).then_some(ClusterEdit::Request(wanted))
     }
 }
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import boto3
 import botocore.config
+
 import quoral
 
 

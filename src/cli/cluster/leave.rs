@@ -6,8 +6,8 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::calls::{FAILURES, altered, make, plan};
 use super::pod::{Pod, Scale};
-use super::{FAILURES, altered, make, plan};
 use crate::cli::client::{Client, Cluster};
 use crate::cli::global::{Global, parse_duration};
 use crate::cli::health;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::assignment::Assignment;
-use super::requests::Automation;
+use super::plans::Automation;
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::types::ids::NodeId;

@@ -1,13 +1,13 @@
 //! What operators want to change in the cluster, and the change that is going on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::quorum::Quorum;
-use super::requests::Automation;
 use crate::ring::member::Member;
-use crate::types::ids::{KeyspaceId, NodeId};
+use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::Keyspace;
 
 /// What happens to a member at the end of a change.
@@ -119,6 +119,24 @@ impl Former {
     }
 }
 
+/// What the cluster map says about automatic changes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Automation {
+    /// Joins are not listed, because only newcomers stage them.
+    pub requests: BTreeSet<StagedChange>,
+    /// While there is one, no request is committed automatically.
+    pub hold: Option<Hold>,
+}
+
+/// It names no time of day, because a clock may be wrong. Each node counts from when it has first seen the hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    /// The map that has set it.
+    pub since: MapVersion,
+    /// How long it lasts.
+    pub lasts: Duration,
+}
+
 /// What the cluster map says about changes of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Plans {
@@ -167,5 +185,27 @@ impl Plans {
         let known: BTreeSet<NodeId> = all.map(|member| member.id).collect();
         self.staged.retain(|change| change.nodes().iter().all(|node| known.contains(node)));
         self.tidy_requests();
+    }
+
+    /// Whether a node has staged this change for itself. Otherwise a person has.
+    pub fn is_request(&self, change: &StagedChange) -> bool {
+        matches!(change, StagedChange::Add(_)) || self.automation.requests.contains(change)
+    }
+
+    /// Forgets the requests that are not staged any more.
+    pub(super) fn tidy_requests(&mut self) {
+        self.automation.requests.retain(|request| self.staged.contains(request));
+    }
+
+    /// Whether a request is needless, or would undo what a person has staged.
+    pub fn ignores(&self, request: &StagedChange) -> bool {
+        let is_opposed = |staged: &StagedChange| request.replaces(staged) && !self.is_request(staged);
+        self.staged.contains(request) || self.staged.iter().any(is_opposed)
+    }
+
+    /// Whether the node is staged to leave, or leaves already.
+    pub fn lets_go(&self, node: NodeId) -> bool {
+        let is_leaving = self.change.as_ref().is_some_and(|change| change.leaving.contains_key(&node));
+        is_leaving || self.staged.iter().any(|staged| staged.leaver() == Some(node))
     }
 }

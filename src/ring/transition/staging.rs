@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::assignment::Assignment;
-use super::plans::{Change, Departure, Former, StagedChange};
+use super::plans::{Change, Departure, Former, Hold, StagedChange};
 use super::quorum::Quorum;
-use super::requests::{HOLD_AFTER_ABORT, Hold};
+use super::requests::HOLD_AFTER_ABORT;
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::ring::member::{Member, check_members};
