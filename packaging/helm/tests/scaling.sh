@@ -52,7 +52,7 @@ all_are_replaced() {
 
 test_a_scale_down_can_be_taken_back() {
   machines a
-  helm_does install quoral "$chart" --set "$few,firstNodes=5,replicas=5" --wait
+  helm_does install quoral "$chart" --set "$few,firstNodes=5,replicas=5,config.node.zone=a" --wait
   quoral put greeting hello >/dev/null
   await_rollout
   quoral cluster hold 1h >/dev/null
