@@ -129,7 +129,10 @@ impl Judge {
         if let Some(silent) = map.plans.newcomers().find(|newcomer| facts.silent.contains(&newcomer.id)) {
             return match between(self.staged.1, now) >= SILENT_FOR {
                 true => Verdict::Forgets(StagedChange::Add(silent.clone())),
-                false => Verdict::Waits(Rule::Unsettled, format!("{} does not answer", silent.name)),
+                false => Verdict::Waits(
+                    Rule::Unsettled,
+                    format!("{} does not answer, and is forgotten if that lasts", silent.name),
+                ),
             };
         }
         let next = match map.preview() {

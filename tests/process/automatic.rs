@@ -59,6 +59,7 @@ fn a_node_joins_leaves_and_returns_by_itself() {
     fourth.configure(&automatic_in("e"), &format!("{join}re{join}"));
     fourth.start();
     wait_for_zones(&at, &["a", "b", "c", "e"]);
+    assert!(!fourth.data().join("storage.damaged").exists(), "it had handed everything over");
     let (got, _) = cli(&at, &["get", "greeting", "--r", "3"]);
     assert!(said(&got).contains("hello"), "{}", said(&got));
     assert!(cluster.nodes.iter().any(|node| node.log_text().contains("commit: n4 is staged to leave")));

@@ -41,7 +41,7 @@ test_no_scale_leaves_a_pod_stuck() {
 
   # A pod whose node has left, and which is not stopped, joins again.
   quoral cluster leave --self >/dev/null 2>&1
-  await prints "this node has left the cluster: it sets its storage aside" kubectl logs quoral-0
+  await prints "this node has left the cluster: it asks to join again" kubectl logs quoral-0
   await has_members 4
   await_rollout
 }

@@ -167,11 +167,8 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     let or_restart = |error| or_restart(error, &*storage);
     check_disk(&mut dir, &*storage, &env).map_err(or_restart)?;
     if rejoin::has_left(&config, &env, &*storage).await.map_err(or_restart)? {
-        tracing::warn!(%node, "this node has left the cluster: it sets its storage aside, and asks to join again");
-        drop(storage);
-        let path = dir.path.clone();
-        datadir::aside::set_aside(&path).map_err(|error| DataDirError::Io { path, error })?;
-        drop(dir);
+        tracing::warn!(%node, "this node has left the cluster: it asks to join again, with an empty storage");
+        rejoin::start_afresh(dir, storage)?;
         return Box::pin(prepare(file, first_env)).await;
     }
     if rejoin::is_false_start(&file, &env, &dir, &*storage).await.map_err(or_restart)? {

@@ -12,10 +12,11 @@
 //! A node that has found its cluster is treated like one with `bootstrap.join` until it stops. Without the key a
 //! node takes no id by itself, because a copied file looks the same as a lost disk.
 //!
-//! With `cluster.automatic`, each pod that runs should be a member. So a node that has left sets its storage aside, and asks to join
+//! With `cluster.automatic`, each pod that runs should be a member. So a node that has left empties its data directory, and asks to join
 //! again. A node that was removed for good does not.
 
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::StartError;
@@ -23,9 +24,10 @@ use super::founding::bootstrap_map;
 use super::newcomer;
 use crate::node::cluster::maps::{Maps, stored_map};
 use crate::node::config::Config;
-use crate::node::host::datadir::{DataDir, DataDirError};
+use crate::node::host::datadir::{DataDir, DataDirError, aside};
 use crate::node::host::env::Env;
 use crate::ring::layout::ClusterMap;
+use crate::storage::disk::DiskStorage;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::NodeId;
 
@@ -117,6 +119,34 @@ pub async fn has_left(config: &Config, env: &Env, storage: &dyn Storage) -> Resu
     Ok(follows && map.version > stored.version && must_return(config, &map))
 }
 
+/// Empties the data directory of a node that has left. Files are kept only if it has not handed all its records and hints on.
+pub fn start_afresh(dir: DataDir, storage: Arc<DiskStorage>) -> Result<(), StartError> {
+    let keeps_writes = keeps_writes(&*storage)?;
+    drop(storage);
+    if !keeps_writes {
+        return Ok(dir.discard()?);
+    }
+    let path = dir.path.clone();
+    aside::set_aside(&path).map_err(|error| DataDirError::Io { path, error })?;
+    Ok(())
+}
+
+fn keeps_writes(storage: &dyn Storage) -> Result<bool, StorageError> {
+    let mut is_found = false;
+    for tag in [schema::RECORD_TAG, schema::HINT_TAG, schema::QUARANTINE_TAG] {
+        let scanned =
+            storage.scan(Bound::Included(&[tag]), Bound::Excluded(&[tag + 1]), false, &mut |_, _| {
+                is_found = true;
+                false
+            });
+        match scanned {
+            Err(StorageError::Lost) => return Ok(true),
+            scanned => scanned?,
+        }
+    }
+    Ok(is_found)
+}
+
 /// Returns when the node has left, and nobody has stopped it for a while. That happens if a StatefulSet grows again during a leave.
 pub async fn is_kept_after_leaving(config: &Config, maps: &Maps) {
     if maps.watch().wait_for(|map| must_return(config, map)).await.is_err() {
@@ -189,7 +219,7 @@ mod tests {
                 let mut batch = Batch::new();
                 batch.put(key, vec![1]);
                 storage.write(&batch).expect("written");
-                assert_eq!(has_data(&storage), Ok(is_data));
+                assert_eq!((has_data(&storage), keeps_writes(&storage)), (Ok(is_data), Ok(is_data)));
             }
         }
     }

@@ -64,7 +64,10 @@ impl NodeService {
                 how_long(left.as_secs())
             ),
             Verdict::Gathers(left) => {
-                format!("the nodes commit the staged changes in {}", how_long(left.as_secs() + 1))
+                format!(
+                    "the nodes wait {} for further requests, before they commit the staged changes",
+                    how_long(left.as_secs() + 1)
+                )
             }
             Verdict::Waits(_, why) => format!("the nodes don't commit the staged changes yet: {why}"),
             Verdict::Forgets(_) => "the nodes are about to forget a new node that does not answer".into(),

@@ -11,26 +11,23 @@ use super::plans::{Departure, StagedChange};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::ids::NodeId;
+use crate::types::policy::Keyspace;
 
 /// Without this hold, the nodes would ask again at once for the change that an operator has aborted.
 pub const HOLD_AFTER_ABORT: Duration = Duration::from_secs(3_600);
 
 impl ClusterMap {
-    /// The most replicas that a keyspace of users has. The internal keyspaces shrink with the cluster.
-    fn most_replicas(&self) -> u8 {
-        let of_users = self.keyspaces.iter().filter(|keyspace| !keyspace.is_internal());
-        of_users.map(|keyspace| keyspace.n).max().unwrap_or(1)
-    }
-
     /// Refuses a leave that could never be committed, because it would block all other requests.
     pub(super) fn check_request(&self, request: &StagedChange) -> Result<(), Invalid> {
         let Some(leaver) = request.leaver() else { return Ok(()) };
         let stay =
             self.known_nodes().filter(|node| node.id != leaver && !self.plans.lets_go(node.id)).count();
-        let n = self.most_replicas();
-        if stay < usize::from(n) {
+        // The internal keyspaces shrink with the cluster.
+        let mut of_users = self.keyspaces.iter().filter(|keyspace| !keyspace.is_internal());
+        if let Some(Keyspace { name, n, .. }) = of_users.find(|keyspace| stay < usize::from(keyspace.n)) {
             let problem = format!(
-                "{stay} would stay, but a keyspace has {n} replicas: add a node first, or change that with `quoral cluster replicas`"
+                "{stay} would stay, but keyspace {name:?} has {n} replicas: add a node first, or change that with \
+                 `quoral cluster replicas`"
             );
             return Err(Invalid::new("nodes", problem));
         }
