@@ -4,7 +4,8 @@
 //! (`src/ring/transition/requests.rs`). The commit is the same as an operator's, and names the version of the map that was judged.
 //!
 //! Rules:
-//! 1. **It gathers.** It commits when the staged changes have stayed the same for a while, so that data moves only once.
+//! 1. **It gathers.** It commits when the staged changes have stayed the same for a while, so that data moves only once. If each member
+//!    asks for a zone, as in a new cluster, it commits at once: until then one machine may have all replicas of a key.
 //! 2. **It leaves a person alone.** A commit takes all that is staged. So it waits while a person has staged something, and during a hold.
 //! 3. **It waits while something is unsettled:** a change runs, releases differ, a node lacks data, or the change would wait for a node.
 //!    A node that leaves must be up, and must not keep the only copy of a sloppy write.
@@ -121,7 +122,9 @@ impl Judge {
             return Some(Verdict::Waits(Rule::Unsettled, "another change is in progress".into()));
         }
         let left = self.gathers_for.saturating_sub(between(self.staged.1, now));
-        (!left.is_zero()).then_some(Verdict::Gathers(left))
+        let zones = plans.staged.iter().filter(|staged| matches!(staged, StagedChange::Zone(..))).count();
+        let is_complete = left.is_zero() || zones == map.layout.members.len();
+        (!is_complete).then_some(Verdict::Gathers(left))
     }
 
     /// Judges a map for which [`Judge::by_map`] has returned `None`.

@@ -75,10 +75,11 @@ impl NodeService {
         }
     }
 
-    /// Returns whether the map is as the edit wants it. Another map that was decided after `map` prevents the edit.
+    /// Returns whether the map is as the edit wants it. A verdict holds only for the `map` that was judged.
     async fn edit_by_itself(&self, map: &ClusterMap, edit: ClusterEdit) -> bool {
-        let Ok(edited) = self.maps.edit_cluster(&self.coordinator.links, &edit, Some(map.version)).await
-        else {
+        let is_verdict = matches!(edit, ClusterEdit::Commit(_) | ClusterEdit::Hold(_));
+        let if_version = is_verdict.then_some(map.version);
+        let Ok(edited) = self.maps.edit_cluster(&self.coordinator.links, &edit, if_version).await else {
             return false;
         };
         if edited.version != map.version {
