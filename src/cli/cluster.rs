@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use self::calls::{EVERY, FAILURES, altered, make, plan};
 use self::leave::PreStopArgs;
-use self::report::{change_text, to_json, to_text, waits_text};
+use self::report::{to_json, to_text, transfers_text, waits_text};
 use super::client::Client;
 use super::global::{Global, parse_duration, whole};
 use super::output::{self, CliError, CliResult, Exit, note};
@@ -186,7 +186,7 @@ impl TransfersArgs {
             )?;
             return Ok(Exit::Done);
         }
-        output::print(change_text(plan.change.as_ref()))?;
+        output::print(transfers_text(&plan))?;
         Ok(Exit::Done)
     }
 }

@@ -43,6 +43,7 @@ fn a_node_joins_leaves_and_returns_by_itself() {
     fourth.configure(&automatic_in("d"), &join);
     fourth.start();
     super::members::wait_until_staged(&at, "n4");
+    assert!(said(&cli(&at, &["transfers"]).0).contains("No change has begun yet"));
     json(&at, &["cluster", "hold", "0"]);
     wait_for_zones(&at, &["a", "b", "c", "d"]);
     fourth.wait_ready();

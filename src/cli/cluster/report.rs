@@ -174,7 +174,7 @@ fn progress_text(change: &proto::NodesChange) -> String {
     }
 }
 
-pub fn change_text(change: Option<&proto::NodesChange>) -> String {
+fn change_text(change: Option<&proto::NodesChange>) -> String {
     let Some(change) = change else { return "Nothing moves.\n".into() };
     if change.aborted {
         // The numbers below are those of the change that does not take place.
@@ -186,6 +186,14 @@ pub fn change_text(change: Option<&proto::NodesChange>) -> String {
         format!("Each node still gets and gives these numbers of partitions:\n{}", moves_text(&change.moves))
     };
     progress_text(change) + &moves + &waits_text(change)
+}
+
+/// Whoever waits until nothing moves must not be told so while the nodes are about to begin a change.
+pub fn transfers_text(plan: &proto::PlanResponse) -> String {
+    if plan.change.is_none() && !plan.staged.is_empty() && !plan.automatic.is_empty() {
+        return columns::wrap(WIDTH, &format!("No change has begun yet: {}.", plan.automatic));
+    }
+    change_text(plan.change.as_ref())
 }
 
 pub fn to_text(plan: &proto::PlanResponse) -> String {
