@@ -28,7 +28,7 @@ use super::transition::staging::ClusterEdit;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
-/// Rule 5. DNS may deny the name of a new pod for half a minute.
+/// How long rule 5 waits for a newcomer. DNS may need half a minute to learn the name of a new pod.
 pub const SILENT_FOR: Duration = Duration::from_secs(120);
 
 /// What the other nodes have just said.
@@ -71,7 +71,7 @@ impl Rule {
 /// What happens to the requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is none.
+    /// No node has asked for a change.
     Idle,
     /// A hold lasts for so much longer. With zero, it is to be taken out of the map.
     Held(Duration),

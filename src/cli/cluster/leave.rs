@@ -14,7 +14,7 @@ use crate::cli::health;
 use crate::cli::output::{self, CliError, CliResult, Exit, Op, note};
 use crate::proto::{self, change_nodes_request::Change};
 
-/// Each look at the plan asks all nodes.
+/// The pause between two requests for the plan. It is long, because each request asks all nodes.
 const EVERY: Duration = Duration::from_secs(2);
 /// A newcomer answers only once its join is committed. If that happens, it must leave too, or the join would wait for it.
 const NEWCOMER_WITHIN: Duration = Duration::from_secs(45);
@@ -136,9 +136,9 @@ impl PreStopArgs {
 
 /// What `pre-stop` remembers between its rounds.
 struct Hook {
-    /// That of the pod.
+    /// The number at the end of the pod's name.
     number: u32,
-    /// That of the node, as soon as it has answered.
+    /// The id of the node, as soon as it has answered.
     id: Option<String>,
     began: Instant,
     /// How many pods with lower numbers were scaled away together with this one.
@@ -173,7 +173,8 @@ impl Hook {
     }
 }
 
-/// If too few nodes would stay, those with the lowest numbers remain members, because their pods are the first to come back.
+/// Lets the node leave, unless a keyspace with `n` replicas needs it. The pods 0 to `n - 1` stay members, because Kubernetes
+/// starts these first when the StatefulSet grows again.
 async fn leave_if_spare(client: &Client, id: &str, number: u32) -> Result<Awaited, CliError> {
     let cluster = altered(client, 0).await?;
     if let Some(proto::KeyspaceInfo { name, n, .. }) =

@@ -31,7 +31,7 @@ use crate::storage::disk::DiskStorage;
 use crate::storage::{Storage, StorageError, schema};
 use crate::types::ids::NodeId;
 
-/// A pod that is scaled down is stopped within seconds after its node has left.
+/// A node that still runs this long after leaving asks to join again. After a scale-down, Kubernetes stops it much sooner.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The configuration with which the node starts: with its real id, and with `join` if it is none of the first nodes any more.
@@ -119,7 +119,7 @@ pub async fn has_left(config: &Config, env: &Env, storage: &dyn Storage) -> Resu
     Ok(follows && map.version > stored.version && must_return(config, &map))
 }
 
-/// Empties the data directory of a node that has left. Files are kept only if it has not handed all its records and hints on.
+/// Empties the data directory of a node that has left. If its storage still has records or hints, it is renamed and not deleted.
 pub fn start_afresh(dir: DataDir, storage: Arc<DiskStorage>) -> Result<(), StartError> {
     let keeps_writes = keeps_writes(&*storage)?;
     drop(storage);

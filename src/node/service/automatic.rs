@@ -88,7 +88,7 @@ impl NodeService {
         true
     }
 
-    /// Carries out the verdict on this map, and returns the rule that holds the requests back.
+    /// Makes the edit that the judge decides on, such as a commit. If the judge waits, returns the rule that makes it wait.
     async fn act(&self, map: &ClusterMap) -> Option<Rule> {
         let edit = match self.verdict(map).await {
             Verdict::Idle | Verdict::Gathers(_) => return None,

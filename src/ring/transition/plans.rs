@@ -122,13 +122,13 @@ impl Former {
 /// What the cluster map says about automatic changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Automation {
-    /// Joins are not listed, because only newcomers stage them.
+    /// The staged changes that nodes have asked for themselves. Joins are not listed, because each join is such a request.
     pub requests: BTreeSet<StagedChange>,
     /// While there is one, no request is committed automatically.
     pub hold: Option<Hold>,
 }
 
-/// It names no time of day, because a clock may be wrong. Each node counts from when it has first seen the hold.
+/// A pause of automatic commits. It names no time of day, because a clock may be wrong. Each node counts from when it first sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     /// The map that has set it.
