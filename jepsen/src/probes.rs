@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::client::servers::Servers;
 use crate::client::{Answer, Client, Params};
 use crate::cluster::Cluster;
+use crate::transactions::operation::GROUP;
 use crate::workload::{Worker, Workload};
 
 /// The time between two attempts.
@@ -133,18 +135,44 @@ pub async fn wait_for_transactions(
     Ok(())
 }
 
+/// How many workers read and write so many keys at the end. A long run across regions has so many that one would need hours.
+pub fn readers_for(keys: u64) -> u64 {
+    keys.div_ceil(64).clamp(1, 32)
+}
+
+/// Deals the keys out to `readers` workers. The keys of one group go to the same worker, in their order.
+fn share_of(reader: usize, readers: usize, keys: u64) -> impl Iterator<Item = u64> {
+    (0..keys).filter(move |key| key / GROUP % readers as u64 == reader as u64)
+}
+
 /// Reads each key, and then the whole keyspace, through each node. Returns a text for each read that got no answer in time.
-/// Only reads that fail use up `patience`, because a long run has so many keys that reading them takes longer.
 pub async fn final_reads(
     workload: &dyn Workload,
-    reader: &mut Worker,
+    readers: &mut [Worker],
     keys: u64,
+    nodes: &[usize],
+    patience: Duration,
+) -> Vec<String> {
+    let count = readers.len();
+    let reads = readers.iter_mut().enumerate().map(|(at, reader)| {
+        read_through_all(workload, reader, share_of(at, count, keys).map(Some).collect(), nodes, patience)
+    });
+    let mut unread = join_all(reads).await.concat();
+    unread.extend(read_through_all(workload, &mut readers[0], vec![None], nodes, patience).await);
+    unread
+}
+
+/// `None` among the keys stands for the whole keyspace. Only reads that fail use up `patience`.
+async fn read_through_all(
+    workload: &dyn Workload,
+    reader: &mut Worker,
+    keys: Vec<Option<u64>>,
     nodes: &[usize],
     patience: Duration,
 ) -> Vec<String> {
     let mut unread = Vec::new();
     let mut waited = Duration::ZERO;
-    for key in (0..keys).map(Some).chain([None]) {
+    for key in keys {
         for node in nodes.iter().copied() {
             let mut since = Instant::now();
             while !match key {
@@ -167,9 +195,17 @@ pub async fn final_reads(
 
 /// Writes each key through one node, and repeats this until a write is acknowledged, but not longer than
 /// `patience` after the first pass, whose time grows with the run. [`crate::checker::Writable`] judges the result.
-pub async fn final_writes(writer: &mut Worker, keys: u64, nodes: &[usize], patience: Duration) {
+pub async fn final_writes(writers: &mut [Worker], keys: u64, nodes: &[usize], patience: Duration) {
+    let count = writers.len();
+    let writes = writers
+        .iter_mut()
+        .enumerate()
+        .map(|(at, writer)| write_each(writer, share_of(at, count, keys).collect(), nodes, patience));
+    join_all(writes).await;
+}
+
+async fn write_each(writer: &mut Worker, mut refused: Vec<u64>, nodes: &[usize], patience: Duration) {
     let mut end = None;
-    let mut refused: Vec<u64> = (0..keys).collect();
     loop {
         let mut still = Vec::new();
         for key in refused {

@@ -376,22 +376,26 @@ async fn observe(
             .unusable
             .extend(probes::wait_for_transactions(cluster, monitor, plan.required.patience).await.err());
     }
-    let rng = StdRng::seed_from_u64(plan.seed);
-    // This worker has process numbers that no other thread has used.
-    let mut reader =
-        Worker::new(client.clone(), recorder.clone(), KEYSPACE.into(), plan.timeout, 1 << 40, 1, rng);
+    // Only the reader of the first key makes sure that a dropped keyspace is there again.
+    let threads = if settings.drops_keyspace { 1 } else { probes::readers_for(count) };
+    // These workers have process numbers that no other thread has used.
+    let reader = |thread: u64| {
+        let (rng, first) = (StdRng::seed_from_u64(plan.seed), (1 << 40) + thread);
+        Worker::new(client.clone(), recorder.clone(), KEYSPACE.into(), plan.timeout, first, threads, rng)
+    };
+    let mut readers: Vec<Worker> = (0..threads).map(reader).collect();
     if settings.waits_for_hints {
         probes::wait_for_hints(cluster, plan.required.patience).await;
     }
     let members = cluster.members();
-    let unread = probes::final_reads(&**workload, &mut reader, count, &members, plan.required.patience).await;
+    let unread = probes::final_reads(&**workload, &mut readers, count, &members, plan.required.patience).await;
     if let Some(watchers) = watchers {
         watchers.finish().await?;
     }
     if let Some(consumer) = consumer {
         consumer.finish(&members).await?;
     }
-    probes::final_writes(&mut reader, count, &members, plan.required.patience).await;
+    probes::final_writes(&mut readers, count, &members, plan.required.patience).await;
     troubles.unusable.extend(client.servers.surprises());
     Ok(Observed { recorder, acted, troubles, unread, purges })
 }
