@@ -183,6 +183,24 @@ pub enum Canary {
     DoubtedDateCounts,
     /// A restore believes the dates between a jump of the clocks and the jump that takes it back.
     WrongEraCounts,
+    /// Rule 1 for dead nodes: the nodes act during a hold.
+    PersonIgnored,
+    /// Rule 2 for dead nodes: they act although another node lacks data.
+    UnsettledIgnored,
+    /// Rule 3 for dead nodes: they remove a node although the plan has a warning.
+    WarningIgnored,
+    /// Rule 4 for dead nodes: they act while a member is overloaded.
+    StrainIgnored,
+    /// Rule 5 for dead nodes: they act although a member still hears from the node.
+    DoubtIgnored,
+    /// Rule 6 for dead nodes: they act while a second node does not answer.
+    SecondNodeIgnored,
+    /// Rule 7 for dead nodes: a contact does not start the time again.
+    ContactIgnored,
+    /// Rule 8 for dead nodes: they act on a second node within a day.
+    RestIgnored,
+    /// The removal of a dead node goes on after it has returned.
+    ReturnIgnored,
 }
 
 impl Canary {

@@ -388,7 +388,8 @@ async fn observe(
         probes::wait_for_hints(cluster, plan.required.patience).await;
     }
     let members = cluster.members();
-    let unread = probes::final_reads(&**workload, &mut readers, count, &members, plan.required.patience).await;
+    let unread =
+        probes::final_reads(&**workload, &mut readers, count, &members, plan.required.patience).await;
     if let Some(watchers) = watchers {
         watchers.finish().await?;
     }

@@ -3,6 +3,7 @@
 mod calls;
 mod leave;
 mod pod;
+mod refill;
 pub mod report;
 
 use std::time::Duration;
@@ -126,6 +127,11 @@ pub enum ClusterVerb {
     /// If the StatefulSet was scaled down, the node leaves the cluster first. Otherwise this waits like `health --may-stop`. It needs
     /// the variable POD_NAME, and the right to get the StatefulSet's scale.
     PreStop(PreStopArgs),
+    /// Give the pod of a dead node a new machine and an empty volume. The Helm chart sets this as `cluster.refill_hook`.
+    ///
+    /// It deletes the claim of the pod DEAD_NODE, and with it the node's data, but only if that volume keeps the pod from all
+    /// machines. It does not check that other replicas have the data, so leave it to the nodes.
+    RefillPod,
 }
 
 /// Arguments of `cluster commit`.
@@ -155,6 +161,7 @@ impl ClusterVerb {
             ClusterVerb::Plan => return show(global, &plan(&client).await?),
             ClusterVerb::Commit(args) => return args.run(global, &client).await,
             ClusterVerb::PreStop(args) => return args.run(global, &client).await,
+            ClusterVerb::RefillPod => return refill::run(global).await,
             ClusterVerb::Leave { node: None, .. } => return leave::of_own_node(global, &client).await,
             ClusterVerb::Leave { node: Some(node), .. } => Change::Leave(node),
             ClusterVerb::Hold { time } => Change::HoldMs(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),

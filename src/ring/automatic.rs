@@ -13,12 +13,15 @@
 //!    because its machine goes away anyway.
 //! 5. **It forgets a newcomer that stays silent,** which would block all other requests. If that node runs, it asks again.
 //!
-//! It never removes a node that has not asked for that. All times are those of this node's monotonic clock, so a restart only
-//! delays a commit.
+//! [`dead`] decides about nodes that stay away. All times are those of monotonic clocks, so a restart only delays an action.
+
+pub mod absence;
+pub mod dead;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::absence::{Testimony, between};
 use super::history;
 use super::layout::ClusterMap;
 use super::served::{Handicaps, Working};
@@ -44,17 +47,24 @@ pub struct Facts {
     pub keepers: BTreeSet<NodeId>,
     /// The name of the release that each member runs, or ran last.
     pub releases: BTreeMap<NodeId, String>,
+    /// The members that have records which are damaged, and not healed yet.
+    pub damaged: BTreeSet<NodeId>,
+    /// The members to which at least one other has a link.
+    pub linked: BTreeSet<NodeId>,
+    /// The word of each member that misses a single node.
+    pub testimonies: BTreeMap<NodeId, Testimony>,
 }
 
-/// The rule that holds the requests back.
+/// The rule that holds an action back. The last four concern only dead nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Rule 2.
     Person,
-    /// Rule 3.
     Unsettled,
-    /// Rule 4.
     Warning,
+    Capacity,
+    Doubt,
+    SecondNode,
+    Recent,
 }
 
 impl Rule {
@@ -64,6 +74,10 @@ impl Rule {
             Rule::Person => "person",
             Rule::Unsettled => "unsettled",
             Rule::Warning => "warning",
+            Rule::Capacity => "capacity",
+            Rule::Doubt => "doubt",
+            Rule::SecondNode => "second_node",
+            Rule::Recent => "recent",
         }
     }
 }
@@ -114,8 +128,7 @@ impl Judge {
         if !plans.staged.iter().any(|staged| plans.is_request(staged)) {
             return Some(Verdict::Idle);
         }
-        if let Some(staged) = plans.staged.iter().find(|staged| !plans.is_request(staged)) {
-            let why = format!("{} by a person, who must commit or clear that", history::staged(map, staged));
+        if let Some(why) = person_at_work(map) {
             return Some(Verdict::Waits(Rule::Person, why));
         }
         if plans.change.is_some() {
@@ -142,7 +155,7 @@ impl Judge {
             Ok(next) => next,
             Err(refusal) => return Verdict::Waits(Rule::Warning, refusal.to_string()),
         };
-        if let Some(why) = unsettled(map, &next, facts) {
+        if let Some(why) = unsettled_nodes(map, facts).or_else(|| unsettled_change(map, &next, facts, None)) {
             return Verdict::Waits(Rule::Unsettled, why);
         }
         let mut warning = map.lacks_room(&next, &facts.disks);
@@ -168,16 +181,17 @@ impl ClusterMap {
     }
 }
 
-fn between(earlier: Mono, now: Mono) -> Duration {
-    Duration::from_micros(now.micros_since(earlier))
-}
-
 fn leavers(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
     map.plans.staged.iter().filter_map(StagedChange::leaver)
 }
 
-/// Rule 3. `next` is the map that the commit would make.
-fn unsettled(map: &ClusterMap, next: &ClusterMap, facts: &Facts) -> Option<String> {
+/// What a person has staged, in words.
+fn person_at_work(map: &ClusterMap) -> Option<String> {
+    let staged = map.plans.staged.iter().find(|staged| !map.plans.is_request(staged))?;
+    Some(format!("{} by a person, who must commit or clear that", history::staged(map, staged)))
+}
+
+fn unsettled_nodes(map: &ClusterMap, facts: &Facts) -> Option<String> {
     // A pod that is scaled away during an upgrade keeps its old release until it has left.
     let stay = facts.working.keys().filter(|node| !map.plans.lets_go(**node));
     let releases: BTreeSet<&String> = stay.filter_map(|node| facts.releases.get(node)).collect();
@@ -185,15 +199,24 @@ fn unsettled(map: &ClusterMap, next: &ClusterMap, facts: &Facts) -> Option<Strin
         return Some("an upgrade is not finished".into());
     }
     let lacks_data = |of: &Handicaps| of.is_refilled || !of.unreadable(|_| true).is_empty();
-    if let Some((node, _)) = facts.working.iter().find(|(_, of)| lacks_data(of)) {
-        return Some(format!("{} does not have all its data yet", map.name_of(*node)));
-    }
+    let (node, _) = facts.working.iter().find(|(node, of)| lacks_data(of) || facts.damaged.contains(node))?;
+    Some(format!("{} does not have all its data yet", map.name_of(*node)))
+}
+
+/// `next` is the map that the commit would make. The `dead` node leaves without handing anything over.
+fn unsettled_change(
+    map: &ClusterMap,
+    next: &ClusterMap,
+    facts: &Facts,
+    dead: Option<NodeId>,
+) -> Option<String> {
+    let leavers = || leavers(map).filter(|node| Some(*node) != dead);
     let mut working = facts.working.clone();
     working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
-    let away = leavers(map).find(|node| !working.contains_key(node));
+    let away = leavers().find(|node| !working.contains_key(node));
     if let Some(node) = away.or_else(|| next.obstacles(&working).into_keys().next()) {
         return Some(format!("{} is down", map.name_of(node)));
     }
-    let keeper = leavers(map).find(|node| facts.keepers.contains(node))?;
+    let keeper = leavers().find(|node| facts.keepers.contains(node))?;
     Some(format!("{} keeps hints that may be the only copies of writes", map.name_of(keeper)))
 }

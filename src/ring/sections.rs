@@ -42,7 +42,7 @@ const RESTORES: u8 = 12;
 /// The logs whose keyspaces are kept, and those that are discarded.
 const FATES: u8 = 13;
 const DROPPED_ENDS: u8 = 15;
-/// The requests of nodes, and the hold on them.
+/// The requests of nodes, the hold on them, and what the nodes have last done by themselves.
 const AUTOMATION: u8 = 16;
 
 /// The encoded parts, by their tags.

@@ -196,6 +196,8 @@ pub struct Metrics {
     pub members: Gauge<u64, AtomicU64>,
     /// Only the node that would commit has a series, with the label `rule`.
     pub automatic_waits: Family<[(&'static str, &'static str); 1], Gauge>,
+    /// In seconds. The same node has a series for what it will do next, with the label `action`.
+    pub automatic_due: Family<[(&'static str, &'static str); 1], Gauge>,
     /// It is set for each scrape.
     pub ready: Gauge<i64>,
     /// In bytes. It stays 0 for a storage without a disk.
@@ -484,7 +486,12 @@ impl Default for Metrics {
             members: register!("cluster_members", "Nodes in the cluster map, up or down", Gauge::default()),
             automatic_waits: register!(
                 "automatic_waits",
-                "1 while this rule keeps the nodes from committing the changes that they have asked for",
+                "1 while this rule keeps the nodes from committing their requests, or from replacing a dead node",
+                Family::default()
+            ),
+            automatic_due: register!(
+                "automatic_due_seconds",
+                "The time until the nodes take this action by themselves",
                 Family::default()
             ),
             ready: register!("ready", "1 while /readyz answers 200, otherwise 0", Gauge::default()),

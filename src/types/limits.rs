@@ -192,6 +192,12 @@ pub const FOUNDING_WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub const GATHER_DEFAULT: Duration = Duration::from_secs(30);
 /// The longest such time that can be configured.
 pub const GATHER_MAX: Duration = Duration::from_secs(86_400);
+/// How long a node must be away before the others replace it. A reboot or a kernel update takes less.
+pub const DEAD_AFTER_DEFAULT: Duration = Duration::from_secs(30 * 60);
+/// The shortest such time that can be configured, for tests and drills.
+pub const DEAD_AFTER_MIN: Duration = Duration::from_secs(5);
+/// The longest one.
+pub const DEAD_AFTER_MAX: Duration = Duration::from_secs(30 * 86_400);
 /// How long all nodes must have run a newer release before the cluster uses its formats. Until then, each node can still
 /// go back to the release before.
 pub const UPGRADE_SETTLE_DEFAULT: Duration = Duration::from_secs(600);

@@ -1,9 +1,9 @@
-//! With `cluster.automatic`, nodes join, leave and get their zones without an operator.
+//! With `cluster.automatic`, nodes join, leave, get their zones and are replaced without an operator.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Node, cli, eventually, free_ports, run, said};
+use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, run, said};
 use super::members::json;
 
 const WITHIN: Duration = Duration::from_secs(120);
@@ -64,5 +64,61 @@ fn a_node_joins_leaves_and_returns_by_itself() {
     let (got, _) = cli(&at, &["get", "greeting", "--r", "3"]);
     assert!(said(&got).contains("hello"), "{}", said(&got));
     assert!(cluster.nodes.iter().any(|node| node.log_text().contains("commit: n4 is staged to leave")));
+    cluster.check();
+}
+
+fn automatic_line(at: &[SocketAddr]) -> String {
+    let status: serde_json::Value =
+        serde_json::from_slice(&cli(at, &["status", "-o", "json"]).0.stdout).unwrap_or_default();
+    status["automatic"].as_str().unwrap_or_default().to_owned()
+}
+
+fn wait_until_it_says(at: &[SocketAddr], wanted: &str) {
+    eventually(WITHIN, || {
+        Some(automatic_line(at)).filter(|line| line.contains(wanted)).ok_or_else(|| automatic_line(at))
+    });
+}
+
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_dead_node_gets_its_hook_is_removed_and_joins_again() {
+    let mut cluster = Cluster::made(4);
+    let called = cluster.dir.path().join("called");
+    let hook = format!("echo $DEAD_NODE > {}; echo no machine is free >&2; false", called.display());
+    let peers = Vec::from_iter(cluster.nodes.iter().map(|node| node.peer.to_string()));
+    let bootstrap = format!("{}rejoin = {peers:?}\n", cluster.bootstrap());
+    for (node, zone) in cluster.nodes.iter().zip(["a", "b", "c", "d"]) {
+        let settings = format!(
+            "{}dead_after_ms = \"5s\"\nrefill_hook = {:?}\n",
+            automatic_in(zone),
+            ["sh", "-c", &hook]
+        );
+        node.configure(&settings, &bootstrap);
+    }
+    cluster.start_all();
+    let at = cluster.clients(&[0]);
+    assert!(cli(&at, &["put", "greeting", "hello"]).0.status.success());
+    wait_for_zones(&at, &["a", "b", "c", "d"]);
+
+    json(&at, &["cluster", "hold", "1h"]);
+    cluster.nodes[3].kill();
+    wait_until_it_says(&at, "don't replace the node that is away: there is a hold");
+    let has_metric = |node: &Node| {
+        http_get(node.http, "/metrics")
+            .is_ok_and(|(_, text)| text.contains("quoral_automatic_waits{rule=\"person\"} 1"))
+    };
+    eventually(WITHIN, || cluster.nodes.iter().any(has_metric).then_some(()).ok_or("no metric".into()));
+    json(&at, &["cluster", "hold", "0"]);
+    wait_for_zones(&at, &["a", "b", "c"]);
+    wait_until_it_says(&at, "no machine is free");
+    assert_eq!(std::fs::read_to_string(called).expect("the hook has run").trim(), "n4");
+    assert!(cluster.nodes.iter().any(|node| node.log_text().contains("commit: n4 is dead, and leaves")));
+
+    // Its directory still says that it is a member.
+    cluster.nodes[3].start();
+    wait_for_zones(&at, &["a", "b", "c", "d"]);
+    assert_eq!(automatic_line(&at), "");
+    let (got, _) = cli(&at, &["get", "greeting", "--r", "3"]);
+    assert!(said(&got).contains("hello"), "{}", said(&got));
     cluster.check();
 }

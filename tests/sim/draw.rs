@@ -237,6 +237,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         has_shards: true,
         serves_dynamodb: false,
         serves_redis: false,
+        dead_after_ms: 0,
     }
     .with_drawn_regions([NEIGHBOURS, US]);
     let more = More::draw(seed);

@@ -22,6 +22,7 @@ mod clocks;
 mod cluster;
 mod cost;
 mod counts;
+mod dead;
 mod dead_rows;
 mod deletes;
 mod draw;

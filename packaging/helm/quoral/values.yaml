@@ -1,10 +1,14 @@
 # The nodes with which the cluster begins. It can't be changed later: use `replicas`.
 firstNodes: 3
 
-# true: nodes join and leave by themselves, so `kubectl scale` works, and their zones come from the machines. false: you commit
-# each change, as docs/kubernetes.md describes. The default is true for `helm install`, and an upgrade keeps what is there.
-# With `helm template` and Argo CD it is false.
+# true: nodes join and leave by themselves, so `kubectl scale` works, their zones come from the machines, and a dead one is replaced.
+# false: you commit each change, as docs/kubernetes.md describes. The default is true for `helm install`, and an upgrade keeps what
+# is there. With `helm template` and Argo CD it is false.
 automatic: ""
+
+# With `automatic`: whether the nodes may delete a pod whose machine is dead, and its claim, so that it is refilled on another machine.
+# They do that after config.cluster.dead_after_ms, which is 30m by default.
+replaceVolumes: true
 
 # The nodes that run now. The default is 3, and with `automatic` an upgrade keeps the number that runs. The chart deletes pods only
 # if you set a number.
@@ -130,7 +134,7 @@ serviceMonitor:
   # For a secure cluster: a Secret with the entries `token`, of a user with the right `monitor`, and `ca.pem`.
   existingSecret: ""
 
-# An existing service account for the nodes and their checks. With `automatic`, the chart lets it get the scale of the StatefulSet.
+# An existing service account for the nodes and their checks. With `automatic`, the chart gives it the rights of templates/automatic.yaml.
 serviceAccountName: ""
 
 nodeSelector: {}

@@ -55,3 +55,46 @@ test_a_pod_that_is_cut_off_gets_no_clients() {
   await_rollout
   expect_no_crash
 }
+
+# Cuts the power of the machine of the pod $1, and prints the name of that machine.
+power_off() {
+  local machine
+  machine=$(field "pod/$1" .spec.nodeName)
+  ip link delete "$machine"
+  kill -KILL "$(cat "$machine/pid")"
+  echo "$machine"
+}
+
+# Nobody deletes the Node object, so Kubernetes evicts the pod, and then waits for the dead machine to confirm that.
+test_a_dead_machine_needs_no_command() {
+  local old
+  machines a b c c
+  # Without its own toleration, a pod is evicted only after five minutes.
+  helm_does install quoral "$chart" --wait --set antiAffinity=required,config.bootstrap.partitions=16,config.cluster.dead_after_ms=20s \
+    --set-json 'tolerations=[{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "tolerationSeconds": 10}]'
+  quoral put greeting hello >/dev/null
+  await_rollout
+  await has_members 3
+  old=$(field pod/quoral-2 .metadata.uid)
+  power_off quoral-2 >/dev/null
+  start_load quoral
+  await is_replaced quoral-2 "$old"
+  await_rollout
+  stop_load
+  expect "$(quoral get greeting --r 3)" hello
+}
+
+# The others remove the node before Kubernetes gives its pod up. So the pod comes back as a newcomer.
+test_a_removed_pod_joins_again() {
+  local machine
+  machines a b c d d
+  helm_does install quoral "$chart" --wait --set firstNodes=4,replicas=4,antiAffinity=required,resources.requests.cpu=100m \
+    --set config.bootstrap.partitions=16,config.cluster.dead_after_ms=10s,config.cluster.gather_ms=5s,config.node.zone=a
+  quoral put greeting hello >/dev/null
+  await_rollout
+  machine=$(power_off quoral-2)
+  await has_members 3
+  kubectl delete node "$machine" >/dev/null
+  await has_members 4
+  await_rollout
+}

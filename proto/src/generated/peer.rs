@@ -813,6 +813,22 @@ pub struct Proofs {
     /// The ids of the members to which this node can't connect. Not set by releases below level 15.
     #[prost(uint64, repeated, tag = "17")]
     pub unreached: ::prost::alloc::vec::Vec<u64>,
+    /// Set only if the node watches for dead nodes, and misses exactly one.
+    #[prost(message, optional, tag = "18")]
+    pub testimony: ::core::option::Option<Testimony>,
+}
+/// What a node says about the only member with which it has no contact.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Testimony {
+    #[prost(uint64, tag = "1")]
+    pub missing: u64,
+    #[prost(uint64, tag = "2")]
+    pub lasts_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub said_goodbye: bool,
+    /// Whether the node that testifies refuses load, slows writes or has a full disk.
+    #[prost(bool, tag = "4")]
+    pub strained: bool,
 }
 /// The age of the oldest change that a node stores in an outbox of one history.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -64,7 +64,7 @@ async fn go_on_leaving(client: &Client, id: &str) -> Result<Awaited, CliError> {
     Ok(Some(if now.automatic.is_empty() { by_hand.into() } else { now.automatic }))
 }
 
-fn done(global: &Global, text: &str) -> CliResult {
+pub fn done(global: &Global, text: &str) -> CliResult {
     if global.json() {
         output::print_json(&json!({ "ok": true }))?;
     } else {

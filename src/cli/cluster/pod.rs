@@ -1,9 +1,10 @@
-//! Asks Kubernetes how many pods the own StatefulSet should have. The pod's service account needs the right to get its `scale`.
+//! Calls the API server of Kubernetes from a pod, with the rights of its service account.
 
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::{Certificate, StatusCode};
+use reqwest::{Certificate, RequestBuilder, StatusCode};
+use serde_json::{Value, json};
 
 use crate::cli::output::{CliError, note};
 
@@ -25,19 +26,23 @@ pub enum Scale {
 
 /// The pod in which this process runs.
 pub struct Pod {
+    /// The name of its StatefulSet.
+    pub set: String,
     /// The number at the end of its name.
     pub number: u32,
-    url: String,
+    /// The URL of the API server.
+    server: String,
+    namespace: String,
     http: reqwest::Client,
 }
 
 /// Splits the name of a pod into that of its StatefulSet, and its number.
-fn split_name(name: &str) -> Option<(&str, u32)> {
+pub fn split_name(name: &str) -> Option<(&str, u32)> {
     let (set, number) = name.rsplit_once('-')?;
     Some((set, number.parse().ok()?))
 }
 
-fn variable(name: &str) -> Result<String, CliError> {
+pub fn variable(name: &str) -> Result<String, CliError> {
     std::env::var(name)
         .map_err(|_| CliError::usage(format!("{name} is not set: this command works only in a pod")))
 }
@@ -57,11 +62,8 @@ impl Pod {
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let port = variable("KUBERNETES_SERVICE_PORT")?;
-        let namespace = of_account("namespace")?;
-        let url = format!(
-            "https://{host}:{port}/apis/apps/v1/namespaces/{}/statefulsets/{set}/scale",
-            namespace.trim()
-        );
+        let server = format!("https://{host}:{port}");
+        let namespace = of_account("namespace")?.trim().to_owned();
 
         // This fails only if an earlier command of a shell has installed it.
         #[allow(deprecated, reason = "src/net/tls/mod.rs says why the provider is ring")]
@@ -69,7 +71,7 @@ impl Pod {
         let failed = |error: reqwest::Error| CliError::error(format!("the CA of Kubernetes: {error}"));
         let authorities = Certificate::from_pem_bundle(of_account("ca.crt")?.as_bytes()).map_err(failed)?;
         let http = reqwest::Client::builder().no_proxy().tls_certs_only(authorities).timeout(ANSWER_WITHIN);
-        Ok(Pod { number, url, http: http.build().map_err(failed)? })
+        Ok(Pod { set: set.to_owned(), number, server, namespace, http: http.build().map_err(failed)? })
     }
 
     /// `None` if the API server gives no answer.
@@ -85,20 +87,49 @@ impl Pod {
     }
 
     async fn ask(&self) -> Result<Scale, String> {
-        // The kubelet replaces the token before it expires.
-        let token = of_account("token").map_err(|error| error.message)?;
-        let answer = self.http.get(&self.url).bearer_auth(token.trim()).send().await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        read_scale(status, &answer.bytes().await.map_err(|error| error.to_string())?)
+        let Pod { server, namespace, set, .. } = self;
+        let url = format!("{server}/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}/scale");
+        let (status, body) = send(self.http.get(url)).await?;
+        read_scale(status, &body)
     }
+
+    /// `path` names an object of the own namespace, such as `pods/quoral-2`.
+    pub async fn get(&self, path: &str) -> Result<Value, String> {
+        read_object(path, send(self.http.get(self.url_of(path))).await?)
+    }
+
+    /// Deletes `object` at once. Fails if another one has taken its name meanwhile.
+    pub async fn delete(&self, path: &str, object: &Value) -> Result<(), String> {
+        let options =
+            json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": object["metadata"]["uid"] } });
+        let request = self.http.delete(self.url_of(path)).header("content-type", "application/json");
+        read_object(path, send(request.body(options.to_string())).await?).map(drop)
+    }
+
+    fn url_of(&self, path: &str) -> String {
+        format!("{}/api/v1/namespaces/{}/{path}", self.server, self.namespace)
+    }
+}
+
+async fn send(request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
+    // The kubelet replaces the token before it expires.
+    let token = of_account("token").map_err(|error| error.message)?;
+    let answer = request.bearer_auth(token.trim()).send().await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    let status = answer.status();
+    Ok((status, answer.bytes().await.map_err(|error| error.to_string())?.into()))
+}
+
+fn read_object(path: &str, (status, body): (StatusCode, Vec<u8>)) -> Result<Value, String> {
+    let object = serde_json::from_slice(&body).ok().filter(|_| status.is_success());
+    object.ok_or_else(|| format!("Kubernetes answers {status} for {path}"))
 }
 
 fn read_scale(status: StatusCode, body: &[u8]) -> Result<Scale, String> {
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) {
         return Ok(Scale::Unknown);
     }
-    let scale: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let scale: Value = serde_json::from_slice(body).unwrap_or_default();
     if status != StatusCode::OK || scale["kind"] != "Scale" {
         return Err(format!("its answer has the status {status}, and no scale"));
     }

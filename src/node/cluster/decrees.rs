@@ -46,6 +46,7 @@ pub enum ChangeError {
 }
 
 /// Why a change of the cluster's nodes failed.
+#[derive(Debug)]
 pub enum EditFailure {
     /// The change is not possible, or not any more.
     Refused(EditError),

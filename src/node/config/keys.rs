@@ -16,7 +16,7 @@ pub(super) struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-pub(super) const KEYS: [Key; 68] = {
+pub(super) const KEYS: [Key; 70] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -172,7 +172,7 @@ pub(super) const KEYS: [Key; 68] = {
         key(
             "cluster",
             "automatic",
-            "whether the nodes commit joins, leaves and zones that they have asked for themselves",
+            "whether the nodes commit their own joins, leaves and zones, and replace a dead node",
             |c| c.cluster.automatic.to_string(),
         ),
         key(
@@ -186,6 +186,18 @@ pub(super) const KEYS: [Key; 68] = {
             "zones",
             "with `automatic`, the node asks for the first of these zones that is not empty; for zones that are known only at its start",
             |c| toml::Value::from(c.cluster.zones.clone()).to_string(),
+        ),
+        key(
+            "cluster",
+            "dead_after_ms",
+            "with `automatic`, a node that is away for this long gets the refill hook, and is removed after twice the time; 0: never",
+            |c| c.cluster.dead_after_ms.to_string(),
+        ),
+        key(
+            "cluster",
+            "refill_hook",
+            "a program and its arguments, which bring a dead node back with an empty disk",
+            |c| toml::Value::from(c.cluster.refill_hook.clone()).to_string(),
         ),
         key("limits", "value_bytes", "maximum size of a value; at most 16 MiB", |c| {
             c.limits.value_bytes.to_string()

@@ -345,9 +345,19 @@ pub struct ClusterConfig {
     pub gather_ms: u64,
     /// Those that were given and are not empty.
     pub zones: Vec<String>,
+    /// 0 means that the nodes leave a dead node alone.
+    pub dead_after_ms: u64,
+    /// A program and its arguments. Empty if there is none.
+    pub refill_hook: Vec<String>,
 }
 
 impl ClusterConfig {
+    /// `None` if the node does not watch for dead nodes.
+    pub fn dead_after(&self) -> Option<std::time::Duration> {
+        (self.automatic && self.dead_after_ms > 0)
+            .then(|| std::time::Duration::from_millis(self.dead_after_ms))
+    }
+
     /// The same as `gather_ms`.
     pub fn gathers_for(&self) -> std::time::Duration {
         std::time::Duration::from_millis(self.gather_ms)

@@ -177,7 +177,20 @@ fn read_cluster(values: &mut Values) -> ClusterConfig {
     let gather = 0..=millis(limits::GATHER_MAX);
     let zone =
         |text: &str| if text.is_empty() { Ok(None) } else { named("zone", &shortened(text)).map(Some) };
+    let dead_after_ms = values.number("cluster.dead_after_ms", 0..=millis(limits::DEAD_AFTER_MAX), "ms");
+    // Somebody who writes 30 probably means minutes.
+    if let Some(short) = dead_after_ms.filter(|ms| (1..millis(limits::DEAD_AFTER_MIN)).contains(ms)) {
+        let least = limits::DEAD_AFTER_MIN.as_secs();
+        let problem = format!("is {short} ms, must be at least \"{least}s\", or 0 to leave dead nodes alone");
+        values.refuse("cluster.dead_after_ms", problem);
+    }
+    let mut refill_hook = values.texts("cluster.refill_hook", |word| Ok(word.to_owned()));
+    if refill_hook == [""] {
+        refill_hook.clear();
+    }
     ClusterConfig {
+        dead_after_ms: dead_after_ms.unwrap_or(millis(limits::DEAD_AFTER_DEFAULT)),
+        refill_hook,
         automatic: values.flag("cluster.automatic").unwrap_or(false),
         gather_ms: values.number("cluster.gather_ms", gather, "ms").unwrap_or(millis(limits::GATHER_DEFAULT)),
         zones: values.texts("cluster.zones", zone).into_iter().flatten().collect(),

@@ -334,6 +334,15 @@ fn a_bad_delay_of_a_peer_is_refused() {
 }
 
 #[test]
+fn a_time_for_dead_nodes_that_looks_like_minutes_is_refused() {
+    let dead_after = |time| {
+        let variables = [("QUORAL_CLUSTER_AUTOMATIC", "true"), ("QUORAL_CLUSTER_DEAD_AFTER_MS", time)];
+        check(GOOD, &variables).ok().map(|config| config.cluster.dead_after().map(|after| after.as_secs()))
+    };
+    assert_eq!([dead_after("30"), dead_after("0"), dead_after("30m")], [None, Some(None), Some(Some(1_800))]);
+}
+
+#[test]
 fn an_automatic_node_asks_for_the_first_zone_that_its_platform_knows() {
     let zone = |automatic, zones: &str| {
         let variables = [

@@ -14,6 +14,7 @@
 //!
 //! While the node runs, `log_pace.rs` limits how often a problem that lasts is logged, and `progress.rs` says how far its start
 //! has come. `request_loop.rs` drives the state machines of many requests in one task. `budget.rs` shares an amount of memory among tasks.
+//! `hook.rs` runs a program that the configuration names.
 //!
 //! Caveats:
 //! - A copy of a data directory can't be told from the original here. The other nodes find out
@@ -25,6 +26,7 @@ pub mod budget;
 pub mod datadir;
 pub mod env;
 pub mod files;
+pub mod hook;
 pub mod log_pace;
 pub mod owner;
 pub mod progress;

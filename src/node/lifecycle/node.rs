@@ -59,18 +59,17 @@ use crate::node::peers::hello::Handshakes;
 use crate::node::peers::links::{Links, LinksParts, Me, OwnIncarnation};
 use crate::node::peers::rekey;
 use crate::node::rebalance::own_disk::OwnDisk;
-use crate::node::service::automatic;
 use crate::node::service::clients::NodeService;
 use crate::node::service::peers::{Peers, answer_ahead};
 use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
+use crate::node::service::{absences, automatic, judges};
 use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::replica::mint::stored_number;
-use crate::ring::automatic::Judge;
 use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -246,6 +245,7 @@ impl Node {
             holdings: census.holdings.subscribe(),
             samples: census.samples.subscribe(),
             gathered_sizes: Default::default(),
+            absences: Default::default(),
         });
         let scrubber = core.scrubber(config);
         let workers = Arc::new(OwnWorkers { coordinator: coordinator.clone(), scrubber: scrubber.clone() });
@@ -267,7 +267,7 @@ impl Node {
             redis_address: config.redis.advertise.clone(),
             unreached: unreached.subscribe(),
             upgrade: upgrade.subscribe(),
-            judge: config.cluster.automatic.then(|| Judge::new(config.cluster.gathers_for()).into()),
+            judges: judges::Judges::of(&config.cluster),
             env: core.env.clone(),
         });
         let is_admitted = Arc::new(AtomicBool::new(false));
@@ -374,9 +374,12 @@ impl Node {
         );
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
         if config.cluster.automatic {
-            let zone = config.cluster.zone().map(str::to_owned);
-            node.tasks
-                .spawn("automatic", automatic::run(node.service.clone(), zone, node.admission.subscribe()));
+            let task =
+                automatic::run(node.service.clone(), config.cluster.clone(), node.admission.subscribe());
+            node.tasks.spawn("automatic", task);
+        }
+        if config.cluster.dead_after().is_some() {
+            node.tasks.spawn("absences", absences::watch(node.service.clone()));
         }
         if let Some(tls) = core.env.tls.clone() {
             node.tasks.spawn("rekey", rekey::run(tls, core.links.clone()));

@@ -19,6 +19,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
+
 use super::error::StartError;
 use super::founding::bootstrap_map;
 use super::newcomer;
@@ -33,6 +35,8 @@ use crate::types::ids::NodeId;
 
 /// A node that still runs this long after leaving asks to join again. After a scale-down, Kubernetes stops it much sooner.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
+/// How long a node with data waits at its start to hear whether it is still a member.
+const MAP_WITHIN: Duration = Duration::from_secs(2);
 
 /// The configuration with which the node starts: with its real id, and with `join` if it is none of the first nodes any more.
 pub async fn place(file: &Config, env: &Env) -> Result<Config, StartError> {
@@ -101,22 +105,32 @@ pub async fn is_false_start(
 /// Whether a node with the id `config.node.id` is no member in this map, and should become one again.
 fn must_return(config: &Config, map: &ClusterMap) -> bool {
     let me = config.node.id;
-    let is_automatic = config.cluster.automatic && !config.bootstrap.rejoin.is_empty();
-    is_automatic && map.member(me).is_none() && !map.banned.contains(&me)
+    rejoins(config) && map.member(me).is_none() && !map.banned.contains(&me)
 }
 
-/// Whether the storage is that of a node that has left, and should join again. A leave may have ended while the node was stopped.
+fn rejoins(config: &Config) -> bool {
+    config.cluster.automatic && !config.bootstrap.rejoin.is_empty()
+}
+
+/// Whether the storage is that of a node that has left, and should join again. It may have been removed while it was stopped.
+///
+/// The first node that answers decides, so that a start waits for no other. If its map is old, the members refuse this node, which
+/// then exits, and asks again at its next start.
 pub async fn has_left(config: &Config, env: &Env, storage: &dyn Storage) -> Result<bool, StartError> {
     let Some(stored) = stored_map(storage)? else { return Ok(false) };
-    if !config.cluster.automatic || !stored.plans.lets_go(config.node.id) {
+    if !rejoins(config) || stored.member(config.node.id).is_none() {
         return Ok(must_return(config, &stored));
     }
-    let mut asking = config.clone();
-    asking.bootstrap.join = contacts(config);
-    let Some(known) = newcomer::newest_map(&asking, env, &mut true).await? else { return Ok(false) };
-    let map = known.map;
-    let follows = map.cluster == stored.cluster && stored.origin().may_become(map.founding());
-    Ok(follows && map.version > stored.version && must_return(config, &map))
+    let ask = async |contact: String| {
+        let mut asking = config.clone();
+        asking.bootstrap.join = vec![contact];
+        let map = newcomer::newest_map(&asking, env, &mut true).await.ok().flatten().ok_or(())?.map;
+        let follows = map.cluster == stored.cluster && stored.origin().may_become(map.founding());
+        if follows && map.version >= stored.version { Ok(map) } else { Err(()) }
+    };
+    let first = select_ok(contacts(config).into_iter().map(|contact| Box::pin(ask(contact))));
+    let answer = tokio::time::timeout(MAP_WITHIN, first).await;
+    Ok(matches!(answer, Ok(Ok((map, _))) if must_return(config, &map)))
 }
 
 /// Empties the data directory of a node that has left. If its storage still has records or hints, it is renamed and not deleted.

@@ -5,7 +5,7 @@ use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::IndexChange;
 use crate::ring::sites::SiteChange;
-use crate::ring::transition::staging::ClusterEdit;
+use crate::ring::transition::staging::{ClusterEdit, OwnEdit};
 use crate::types::error::quoted;
 
 fn setting(name: &str, value: Option<impl ToString>) -> Option<String> {
@@ -57,15 +57,21 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
 
 /// A commit is described by what `map` has staged.
 pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
+    let commit = |first: Option<String>| {
+        let changes = first.into_iter().chain(map.plans.staged.iter().map(|change| staged(map, change)));
+        format!("commit: {}", Vec::from_iter(changes).join(", "))
+    };
     match edit {
         ClusterEdit::Stage(change) | ClusterEdit::Request(change) => staged(map, change),
         ClusterEdit::Withdraw(change) => format!("withdrawn: {}", staged(map, change)),
         ClusterEdit::Hold(lasts) => format!("hold for {} s", lasts.as_secs()),
         ClusterEdit::Clear => "clear".into(),
-        ClusterEdit::Abort => "abort".into(),
-        ClusterEdit::Commit(_) => {
-            let changes: Vec<String> = map.plans.staged.iter().map(|change| staged(map, change)).collect();
-            format!("commit: {}", changes.join(", "))
+        ClusterEdit::Abort | ClusterEdit::Own(OwnEdit::Abort) => "abort".into(),
+        ClusterEdit::Commit(_) | ClusterEdit::Own(OwnEdit::Commit(_)) => commit(None),
+        ClusterEdit::Own(OwnEdit::Remove(node, _)) => {
+            commit(Some(format!("{} is dead, and leaves", map.name_of(*node))))
         }
+        ClusterEdit::Own(OwnEdit::Refilled(_, name)) => format!("the refill hook has succeeded for {name}"),
+        ClusterEdit::Own(OwnEdit::Rested) => "the nodes may act on a dead node again".into(),
     }
 }

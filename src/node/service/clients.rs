@@ -27,7 +27,6 @@ use crate::node::history::History;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::node::requests::tracked::Tracked;
-use crate::ring::automatic::Judge;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
 use crate::telemetry::finished::Verb;
@@ -69,7 +68,7 @@ pub struct NodeService {
     /// What the cluster waits for before it uses the formats of a newer release.
     pub upgrade: watch::Receiver<Outlook>,
     /// `None` unless `cluster.automatic` is set.
-    pub judge: Option<parking_lot::Mutex<Judge>>,
+    pub judges: Option<super::judges::Judges>,
     /// Random numbers.
     pub env: Env,
 }

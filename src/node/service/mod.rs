@@ -7,7 +7,7 @@
 //!   request, lets `src/node/requests` run it, and counts the result in the metrics.
 //! - [`operators`] answers the requests of operators, for example for `quoral status`, and changes
 //!   keyspaces.
-//! - [`automatic`] commits the joins and leaves that nodes have asked for, if it is switched on.
+//! - [`automatic`] commits the joins and leaves that nodes have asked for, and replaces a dead node. [`absences`] watches for one.
 //! - [`users`] changes users and their rights.
 //! - [`repair`] repairs the whole cluster for an operator. It asks each node to do its part.
 //! - [`standing`] finds out how well the replicas agree, and which problems the nodes have.
@@ -42,6 +42,7 @@
 //! 2. `src/node/requests/tracked.rs` counts it when it ends: in the metrics, and in `src/telemetry/top/recorder.rs`.
 //! 3. For `quoral top`, `src/node/service/top.rs` merges the reports of all nodes. `src/api/guard.rs` hides the keys that the caller may not read.
 
+pub mod absences;
 pub mod automatic;
 pub mod cas;
 mod changes;
@@ -50,6 +51,7 @@ pub mod feed;
 mod history;
 mod history_names;
 mod index;
+pub mod judges;
 mod observations;
 mod offers;
 pub mod operators;

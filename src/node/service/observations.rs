@@ -6,6 +6,7 @@ use tokio::task::JoinSet;
 
 use super::clients::NodeService;
 use super::operators::ANSWER_WITHIN;
+use super::standing::ClusterStanding;
 use crate::api::{HintLogView, HintsView, Observed};
 use crate::gossip::view::Peer;
 use crate::hinted::kept::KeptHints;
@@ -16,6 +17,10 @@ use crate::types::ids::NodeId;
 
 impl NodeService {
     pub(super) async fn observe(&self, map: &ClusterMap) -> Observed {
+        self.observe_all(map).await.0
+    }
+
+    pub(super) async fn observe_all(&self, map: &ClusterMap) -> (Observed, ClusterStanding) {
         let members = self.gossip.members();
         let announced =
             |(id, peer): (&NodeId, &Peer)| Some((*id, peer.last_state.as_ref()?.report.disk_bytes));
@@ -34,7 +39,7 @@ impl NodeService {
             disks.space.extend(report.space.map(|space| (node, space)));
             disks.speed.extend(report.speed.map(|speed| (node, speed)));
         }
-        Observed { working: self.working(map, &standing), disks, without_room, hints }
+        (Observed { working: self.working(map, &standing), disks, without_room, hints }, standing)
     }
 
     pub(super) async fn all_hints(&self) -> HintsView {

@@ -17,6 +17,7 @@ use crate::node::peers::links::Links;
 use crate::node::rebalance::own_disk::OwnDisk;
 use crate::node::store::disks::Disks;
 use crate::replica::sample::Sample;
+use crate::ring::automatic::absence::Absences;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
 use crate::ring::served::{Bridges, Gap, Gaps, Handicaps, Served, Working};
@@ -62,6 +63,8 @@ pub struct OwnStanding {
     pub samples: watch::Receiver<BTreeMap<KeyspaceId, Sample>>,
     /// The sizes that were last gathered for a client, and until when they are used.
     pub gathered_sizes: Mutex<(Mono, BTreeMap<KeyspaceId, KeyspaceSize>)>,
+    /// It stays empty unless the node watches for dead nodes.
+    pub absences: Mutex<Absences>,
 }
 
 /// The standing of the whole cluster.
@@ -181,6 +184,7 @@ impl OwnStanding {
             failed_writes: parts.metrics.failed_writes.recent(now),
             trends: Some(parts.metrics.trends.get()),
             holdings: self.holdings.borrow().clone(),
+            testimony: self.absences.lock().testimony(),
             history_lags: parts.metrics.history.lags(),
         }
     }

@@ -100,6 +100,7 @@
 //! | `creation.rs` | the owners of a new keyspace, also while nodes join |
 //! | [`plans`], [`staging`] | what operators want, and the map that begins the change |
 //! | [`requests`] | the staged changes that nodes have asked for themselves |
+//! | `own_edits.rs` | the edits that only the nodes make |
 //! | [`obstacles`] | the nodes and keyspaces that a change waits for |
 //! | [`preview`] | what a change would move, and which node an operator means |
 //! | [`room`] | how much each node copies, how long that takes, and whether its disk has room |
@@ -124,6 +125,7 @@ pub mod conditions;
 mod creation;
 mod follow;
 pub mod obstacles;
+mod own_edits;
 pub mod owners_version;
 pub mod partition_copy;
 pub mod plans;

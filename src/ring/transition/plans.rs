@@ -126,6 +126,22 @@ pub struct Automation {
     pub requests: BTreeSet<StagedChange>,
     /// While there is one, no request is committed automatically.
     pub hold: Option<Hold>,
+    /// The number of the last change that the nodes have committed themselves. They may abort only that one.
+    pub own_change: Option<u64>,
+    /// While there is one, the nodes act on no other dead node.
+    pub cure: Option<Cure>,
+}
+
+/// What the nodes have last done about a dead node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cure {
+    pub node: NodeId,
+    /// The hook needs it also when the node is no member any more.
+    pub name: String,
+    /// Whether the node was removed before the hook has succeeded, and has not come back in another way.
+    pub needs_hook: bool,
+    /// The number of the change that removes it, if one was committed. That may have been aborted since.
+    pub removal: Option<u64>,
 }
 
 /// A pause of automatic commits. It names no time of day, because a clock may be wrong. Each node counts from when it first sees it.
@@ -201,6 +217,25 @@ impl Plans {
     pub fn ignores(&self, request: &StagedChange) -> bool {
         let is_opposed = |staged: &StagedChange| request.replaces(staged) && !self.is_request(staged);
         self.staged.contains(request) || self.staged.iter().any(is_opposed)
+    }
+
+    /// Notes that the hook has nothing more to do for the dead node, if `is_it` accepts its record.
+    pub(super) fn call_off_hook(&mut self, is_it: impl Fn(&Cure) -> bool) {
+        if let Some(cure) = self.automation.cure.as_mut().filter(|cure| is_it(cure)) {
+            cure.needs_hook = false;
+        }
+    }
+
+    /// Whether a change goes on that the nodes have committed themselves, and that is not aborted.
+    pub fn has_own_change(&self) -> bool {
+        let is_own = |change: &Change| Some(change.id) == self.automation.own_change && !change.is_aborted;
+        self.change.as_ref().is_some_and(is_own)
+    }
+
+    /// The dead node that the nodes are removing by themselves.
+    pub fn being_removed(&self) -> Option<NodeId> {
+        let cure = self.automation.cure.as_ref().filter(|_| self.has_own_change())?;
+        (cure.removal == self.automation.own_change).then_some(cure.node)
     }
 
     /// Whether the node is staged to leave, or leaves already.

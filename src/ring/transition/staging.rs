@@ -42,6 +42,23 @@ pub enum ClusterEdit {
     Withdraw(StagedChange),
     /// Keeps the nodes from committing their requests for this time. Zero ends a hold.
     Hold(Duration),
+    /// `own_edits.rs` carries it out.
+    Own(OwnEdit),
+}
+
+/// What only the nodes do. The numbers are those of [`ClusterEdit::Commit`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OwnEdit {
+    /// Commits the requests.
+    Commit(u64),
+    /// Commits the requests, and the leave of this dead node.
+    Remove(NodeId, u64),
+    /// Aborts the change. Unlike an operator's abort, it sets no hold.
+    Abort,
+    /// Records that the hook has succeeded for the node with this id and name.
+    Refilled(NodeId, String),
+    /// Takes the record of the last action out of the map.
+    Rested,
 }
 
 /// Why an edit was not made.
@@ -93,7 +110,7 @@ impl ClusterMap {
         if_version: Option<MapVersion>,
     ) -> Result<Option<ClusterMap>, EditError> {
         let change = self.plans.change.as_ref();
-        if let ClusterEdit::Commit(id) = edit
+        if let ClusterEdit::Commit(id) | ClusterEdit::Own(OwnEdit::Commit(id) | OwnEdit::Remove(_, id)) = edit
             && change.is_some_and(|change| change.id == *id)
         {
             return Ok(None);
@@ -133,6 +150,7 @@ impl ClusterMap {
             ClusterEdit::Commit(id) => next = self.commit(*id)?,
             ClusterEdit::Abort if change.is_some_and(|change| change.is_aborted) => return Ok(None),
             ClusterEdit::Abort => next.abort()?,
+            ClusterEdit::Own(own) => next = self.with_own_edit(own)?,
         }
         next.plans.tidy_requests();
         let next = self.with_layout_version(next);
@@ -140,10 +158,13 @@ impl ClusterMap {
         Ok(Some(next))
     }
 
-    fn stage(&mut self, staged: &StagedChange) -> Result<(), Invalid> {
+    pub(super) fn stage(&mut self, staged: &StagedChange) -> Result<(), Invalid> {
         self.check_staged_change(staged)?;
         self.plans.staged.retain(|earlier| !staged.replaces(earlier) && earlier != staged);
         self.plans.staged.push(staged.clone());
+        if let StagedChange::Add(member) = staged {
+            self.plans.call_off_hook(|cure| cure.name == member.name);
+        }
         Ok(())
     }
 
@@ -151,14 +172,15 @@ impl ClusterMap {
         self.plans.automation.hold = (!lasts.is_zero()).then_some(Hold { since: self.version, lasts });
     }
 
-    fn abort(&mut self) -> Result<(), EditError> {
+    pub(super) fn abort(&mut self) -> Result<(), EditError> {
         let is_too_late = !self.can_abort();
         let Some(change) = &mut self.plans.change else { return Err(EditError::Idle) };
         if is_too_late {
             return Err(EditError::TooLate);
         }
         change.is_aborted = true;
-        let former = std::mem::take(&mut change.former);
+        let (id, former) = (change.id, std::mem::take(&mut change.former));
+        self.plans.call_off_hook(|cure| cure.removal == Some(id));
         for member in &mut self.layout.members {
             if let Some(Former { weight, zone }) = former.get(&member.id) {
                 member.weight = *weight;
@@ -277,7 +299,7 @@ impl ClusterMap {
     }
 
     /// Makes all staged changes: new members join, and all partitions that get other owners begin to copy.
-    fn commit(&self, id: u64) -> Result<ClusterMap, EditError> {
+    pub(super) fn commit(&self, id: u64) -> Result<ClusterMap, EditError> {
         if self.plans.change.is_some() {
             return Err(EditError::Busy);
         }

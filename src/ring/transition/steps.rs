@@ -150,7 +150,9 @@ impl ClusterMap {
         let mut next = self.next_version()?;
         let (staying, voters) = self.after(change);
         let up = voters.iter().filter(|id| reports.is_up(**id)).count();
-        if up <= voters.len() / 2 {
+        // The nodes abort the removal of a dead node that has returned.
+        let has_returned = self.plans.being_removed().is_some_and(|node| reports.is_up(node));
+        if up <= voters.len() / 2 || has_returned {
             return Ok(None);
         }
         next.replace_members(staying);

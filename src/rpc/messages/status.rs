@@ -14,6 +14,7 @@ use crate::hinted::reports::Report;
 use crate::proto::{self, answer, operation};
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
+use crate::ring::automatic::absence::{Gone, Testimony};
 use crate::ring::served::{Gap, Gaps};
 use crate::security::posture::Posture;
 use crate::telemetry::failures::RecentFailures;
@@ -277,6 +278,8 @@ pub struct Standing {
     pub holdings: Holdings,
     /// The logs that lag, each with the age of the node's oldest change that is not filed.
     pub history_lags: BTreeMap<LogId, Duration>,
+    /// `None` unless the node watches for dead nodes, and misses exactly one.
+    pub testimony: Option<Testimony>,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -319,6 +322,20 @@ fn read_lag(told: proto::HistoryLag) -> (LogId, Duration) {
     (LogId(told.log), Duration::from_millis(told.lag_ms))
 }
 
+fn write_testimony(Testimony { missing, lasts, gone, is_strained }: Testimony) -> proto::Testimony {
+    let said_goodbye = gone == Gone::WithGoodbye;
+    proto::Testimony { missing: missing.0, lasts_ms: millis(lasts), said_goodbye, strained: is_strained }
+}
+
+fn read_testimony(told: proto::Testimony) -> Testimony {
+    Testimony {
+        missing: NodeId(told.missing),
+        lasts: Duration::from_millis(told.lasts_ms),
+        gone: if told.said_goodbye { Gone::WithGoodbye } else { Gone::Silently },
+        is_strained: told.strained,
+    }
+}
+
 fn read_failures(told: proto::RecentFailures) -> RecentFailures {
     RecentFailures {
         count: told.count,
@@ -358,6 +375,7 @@ impl PeerRequest for AskStanding {
             trends: answer.trends.map(reports::trends),
             holdings: answer.holdings.into_iter().map(write_holding).collect(),
             history_lags: answer.history_lags.into_iter().map(write_lag).collect(),
+            testimony: answer.testimony.map(write_testimony),
         })
     }
 
@@ -405,6 +423,7 @@ impl PeerRequest for AskStanding {
             trends: told.trends.map(reports::read_trends),
             holdings: told.holdings.into_iter().map(read_holding).collect(),
             history_lags: told.history_lags.into_iter().map(read_lag).collect(),
+            testimony: told.testimony.map(read_testimony),
         })
     }
 }

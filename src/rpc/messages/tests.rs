@@ -37,6 +37,7 @@ use crate::replica::refill::RefillView;
 use crate::replica::requests::{RememberedRequest, WriteOutcome};
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::replica::transfer::TransferPage;
+use crate::ring::automatic::absence::{Gone, Testimony};
 use crate::ring::release::{ReleaseLevel, Spoken};
 use crate::storage::schema;
 use crate::telemetry::finished::FinishedRequests;
@@ -332,6 +333,12 @@ fn requests_for_operators_arrive() {
     let gaps = [(1, 7), (2, 9), (3, 7)].map(|(keyspace, at)| (KeyspaceId(keyspace), gap(at).into()));
     let size = crate::types::sizes::KeyspaceSize { live_rows: 1, dead_rows: 2, live_bytes: 3, dead_bytes: 4 };
     let standing = Standing {
+        testimony: Some(Testimony {
+            missing: NodeId(3),
+            lasts: Duration::from_secs(9),
+            gone: Gone::WithGoodbye,
+            is_strained: true,
+        }),
         trends: Some(crate::telemetry::trends::Trends {
             backlogs: [("hints".into(), backlog)].into(),
             write_pause: Some(crate::telemetry::trends::WritePause { percent: 5, work: "tombstones".into() }),

@@ -13,35 +13,47 @@ use quoral::ring::samples;
 use quoral::ring::served::Handicaps;
 use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::requests::leave_of;
-use quoral::ring::transition::staging::ClusterEdit;
+use quoral::ring::transition::staging::{ClusterEdit, OwnEdit};
 use quoral::types::disk::DiskSpace;
 use quoral::types::ids::NodeId;
 use quoral::types::time::Mono;
 
 use super::{Scripted, name, node, nodes, options};
 
-struct Script {
-    map: ClusterMap,
+pub struct Script {
+    pub map: ClusterMap,
     judge: Judge,
 }
 
 pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
+    Box::new(script(plan))
+}
+
+pub fn script(plan: &[&str]) -> Script {
     let number = |key: &str| options(plan).get(key).map(|text| text.parse::<u32>().expect("a number"));
     let level = number("level").map_or(ReleaseLevel::NEWEST, ReleaseLevel);
     let map = ClusterMap { level, ..samples::map(number("nodes").expect("nodes").into()) };
-    Box::new(Script { map, judge: Judge::new(Duration::from_secs(30)) })
+    Script { map, judge: Judge::new(Duration::from_secs(30)) }
 }
 
 impl Script {
-    fn facts(&self, words: &[&str]) -> Facts {
+    pub fn facts(&self, words: &[&str]) -> Facts {
         let named =
             |key: &str| BTreeSet::from_iter(options(words).get(key).map_or(Vec::new(), |text| nodes(text)));
-        let mut facts = Facts { silent: named("silent"), keepers: named("keeper"), ..Facts::default() };
+        let mut facts = Facts {
+            silent: named("silent"),
+            keepers: named("keeper"),
+            damaged: named("damaged"),
+            ..Facts::default()
+        };
         for member in self.map.layout.members.iter().filter(|member| !named("down").contains(&member.id)) {
             let is_refilled = named("refilled").contains(&member.id);
             facts.working.insert(member.id, Handicaps { is_refilled, ..Handicaps::default() });
             facts.releases.insert(member.id, named("older").contains(&member.id).to_string());
             facts.disks.held.insert(member.id, 100 << 30);
+        }
+        for node in self.map.known_nodes().filter(|node| !named("unmeasured").contains(&node.id)) {
+            facts.disks.space.insert(node.id, DiskSpace { size: 1 << 40, free: 900 << 30 });
         }
         for small in named("small") {
             facts.disks.space.insert(small, DiskSpace { size: 10 << 30, free: 10 << 30 });
@@ -49,7 +61,7 @@ impl Script {
         facts
     }
 
-    fn edit(&mut self, edit: &ClusterEdit) -> Vec<String> {
+    pub fn edit(&mut self, edit: &ClusterEdit) -> Vec<String> {
         match self.map.edited(edit, None) {
             Ok(Some(next)) => {
                 assert_eq!(ClusterMap::decode(&next.encode()).as_ref(), Ok(&next));
@@ -73,9 +85,10 @@ impl Script {
             Verdict::Gathers(left) => (format!("gathers for {} s", left.as_secs_f64().round()), None),
             Verdict::Waits(rule, why) => (format!("waits ({}): {why}", rule.name()), None),
             Verdict::Forgets(request) => ("forgets a newcomer".into(), Some(ClusterEdit::Withdraw(request))),
-            Verdict::Commits => {
-                (format!("commits {}", self.map.plans.staged.len()), Some(ClusterEdit::Commit(now.0)))
-            }
+            Verdict::Commits => (
+                format!("commits {}", self.map.plans.staged.len()),
+                Some(ClusterEdit::Own(OwnEdit::Commit(now.0))),
+            ),
         };
         [vec![said], edit.map_or(Vec::new(), |edit| self.edit(&edit))].concat()
     }
@@ -96,6 +109,7 @@ impl Scripted for Script {
             ["weight", who] => ClusterEdit::Stage(StagedChange::Weight(node(who), 2)),
             ["remove", who] => ClusterEdit::Stage(StagedChange::Leave(node(who), Departure::IsBanned)),
             ["hold", seconds] => ClusterEdit::Hold(Duration::from_secs(seconds.parse().expect("a number"))),
+            ["commit"] => ClusterEdit::Commit(now.0),
             ["clear"] => ClusterEdit::Clear,
             ["abort"] => ClusterEdit::Abort,
             _ => panic!("not an event: {words:?}"),

@@ -16,6 +16,7 @@ mod cas;
 mod consent;
 mod cut;
 mod dating;
+mod dead;
 mod feed;
 mod filer;
 mod founding;
@@ -152,7 +153,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 46] = [
+const MACHINES: [(&str, Begin); 47] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -179,6 +180,7 @@ const MACHINES: [(&str, Begin); 46] = [
     ("agenda", rebalance::agenda),
     ("founder", founding::founder),
     ("automatic", automatic::judge),
+    ("dead", dead::judge),
     ("sessions", replay::sessions),
     ("proposer", cas::proposer),
     ("acceptor", acceptor::acceptor),

@@ -10,6 +10,7 @@
 
 mod cas;
 mod dating;
+pub mod dead;
 mod fallbacks;
 mod feed;
 mod filers;

@@ -16,7 +16,7 @@ use quoral::ring::release::ReleaseLevel;
 use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
 use quoral::ring::transition::requests::leave_of;
-use quoral::ring::transition::staging::ClusterEdit;
+use quoral::ring::transition::staging::{ClusterEdit, OwnEdit};
 use quoral::ring::volumes::Upkeep;
 use quoral::types::attribute::{KeyAttribute, ScalarType};
 use quoral::types::change_ends::{ChangeEnds, DroppedEnds};
@@ -193,5 +193,17 @@ fn a_request_and_a_hold_have_these_bytes() {
     }
     let one_leave = [1, 1, 4, 0];
     let since_map_3_for_60_s = [1, 3, 60, 0];
-    assert_section(&map, 16, &[&one_leave, &since_map_3_for_60_s]);
+    assert_section(&map, 16, &[&one_leave, &since_map_3_for_60_s, &[0, 0]]);
+}
+
+#[test]
+fn the_removal_of_a_dead_node_has_these_bytes() {
+    let _guard = keep_out();
+    let map = ClusterMap { level: ReleaseLevel(15), ..samples::map(4) };
+    let removal = ClusterEdit::Own(OwnEdit::Remove(NodeId(4), 7));
+    let map = map.edited(&removal, None).expect("allowed").expect("it is new");
+    let own_change = [1, 7];
+    // The node, its name, that the hook is still needed, and the change.
+    let cure = [1, 4, 2, b'n', b'4', 1, 1, 7];
+    assert_section(&map, 16, &[&[0, 0], &own_change, &cure]);
 }

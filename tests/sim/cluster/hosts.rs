@@ -11,8 +11,9 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use quoral::node::config::{
-    BootstrapConfig, BootstrapNode, ClockConfig, Config, DynamodbConfig, LimitsConfig, ListenConfig,
-    LogConfig, NodeConfig, RedisConfig, RuntimeConfig, SecurityConfig, StorageConfig, UpgradeConfig,
+    BootstrapConfig, BootstrapNode, ClockConfig, ClusterConfig, Config, DynamodbConfig, LimitsConfig,
+    ListenConfig, LogConfig, NodeConfig, RedisConfig, RuntimeConfig, SecurityConfig, StorageConfig,
+    UpgradeConfig,
 };
 use quoral::node::host::env::{CommitMode, Env};
 use quoral::node::lifecycle::error::StartError;
@@ -208,7 +209,11 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
         },
         runtime: RuntimeConfig { threads: if setup.has_shards { 1 << (index % 3) } else { 1 } },
         http: Default::default(),
-        cluster: Default::default(),
+        cluster: ClusterConfig {
+            automatic: setup.dead_after_ms > 0,
+            dead_after_ms: setup.dead_after_ms,
+            ..Default::default()
+        },
         upgrade: UpgradeConfig { settle_ms: setup.settle_ms },
         security: SecurityConfig { mode: setup.mode, ..Default::default() },
         log: LogConfig { level: "info".into(), format: Default::default() },

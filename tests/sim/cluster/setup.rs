@@ -73,6 +73,8 @@ pub struct Setup {
     pub serves_dynamodb: bool,
     /// Whether the nodes serve Redis clients on port 6379, from the keyspace `redis`.
     pub serves_redis: bool,
+    /// Unless this is 0, the nodes commit their requests and remove a dead node by themselves.
+    pub dead_after_ms: u64,
 }
 
 impl Setup {
@@ -104,6 +106,7 @@ impl Setup {
             has_shards: true,
             serves_dynamodb: false,
             serves_redis: false,
+            dead_after_ms: 0,
         }
     }
 }

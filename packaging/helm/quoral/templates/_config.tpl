@@ -140,6 +140,10 @@ zone to the labels of the pod. Without that label, each machine is a zone.
 {{- $config := kindIs "map" .Values.config | ternary .Values.config dict -}}
 - name: QUORAL_CLUSTER_AUTOMATIC
   value: "true"
+{{- if and (include "quoral.replacesVolumes" .) (not (hasKey ($config.cluster | default dict) "refill_hook")) }}
+- name: QUORAL_CLUSTER_REFILL_HOOK
+  value: /usr/bin/quoral,cluster,refill-pod
+{{- end }}
 {{- if not (or ($config.node).zone (hasKey ($config.cluster | default dict) "zones")) }}
 - name: MACHINE_ZONE
   valueFrom:

@@ -21,6 +21,14 @@
 {{- else if eq (toString $value) "true" }}true{{ end }}
 {{- end }}
 
+{{/* "true" if they may delete the pod and the claim of a dead node. `--reuse-values` does not bring the default of a newer chart. */}}
+{{- define "quoral.replacesVolumes" -}}
+{{- $value := kindIs "invalid" .Values.replaceVolumes | ternary true .Values.replaceVolumes | toString }}
+{{- if not (has $value (list "true" "false")) }}
+  {{- fail (printf "replaceVolumes is %v, must be true or false" $value) }}
+{{- else if eq $value "true" }}{{ include "quoral.isAutomatic" . }}{{ end }}
+{{- end }}
+
 {{/*
 The number of pods, or 0 before the first installation. The StatefulSet is missing while volumes are grown, and may be scaled to 0
 for maintenance. The files are counted then. An automatic release has spare files, so its volumes are counted.

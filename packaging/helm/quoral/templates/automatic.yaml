@@ -1,4 +1,4 @@
-{{- /* A pod that is told to stop reads the number of pods, to tell a scale-down from a restart. It has no other right. */}}
+{{- /* A pod that is told to stop reads the number of pods, to tell a scale-down from a restart. */}}
 {{- if include "quoral.isAutomatic" . }}
 {{- $name := include "quoral.name" . }}
 {{- if not .Values.serviceAccountName }}
@@ -21,6 +21,18 @@ rules:
     resources: ["statefulsets/scale"]
     resourceNames: [{{ quote $name }}]
     verbs: ["get"]
+  {{- if include "quoral.replacesVolumes" . }}
+  {{- /* These are for `quoral cluster refill-pod`. As for the files of the pods, `kubectl scale` needs spare names. */}}
+  {{- range $resource, $prefix := dict "pods" "" "persistentvolumeclaims" "data-" }}
+  - apiGroups: [""]
+    resources: [{{ quote $resource }}]
+    verbs: ["get", "delete"]
+    resourceNames:
+      {{- range until (max 100 (include "quoral.replicas" $) | int) }}
+      - {{ $prefix }}{{ $name }}-{{ . }}
+      {{- end }}
+  {{- end }}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

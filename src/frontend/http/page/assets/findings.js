@@ -166,7 +166,7 @@ function ofCluster({ status: { change, restoring, backups, unbuilt_indexes: unbu
       advice: notes.automatic?.[0] ?? "Check `quoral cluster plan`, and commit it.",
       why: staged.map((wish) => `${wish.name}: ${wish.change} ${wish.detail}`),
     },
-    notes.automatic && staged.length === 0 && { topic: "automatic", level: "note", title: "Automatic changes are on hold", advice: notes.automatic[0] },
+    notes.automatic && staged.length === 0 && { topic: "automatic", level: "note", title: "What the nodes do by themselves", advice: notes.automatic[0] },
     notes.restores && {
       topic: "restores", level: "busy", title: `${are(restoring.map((name) => ({ name })))} closed for a restore`,
       advice: notes.restores.some((line) => line.includes("backup restore"))

@@ -1,0 +1,47 @@
+//! What the nodes will do by themselves, in words.
+
+use super::status::words::how_long;
+use crate::ring::automatic::Verdict;
+use crate::ring::automatic::dead::{self, Action, Step};
+
+/// Empty if they will do nothing. `hook_failure` is known only to the node that runs the hook.
+pub fn to_text(requests: &Verdict, dead: &dead::Verdict, hook_failure: Option<&str>) -> String {
+    let about_dead = match dead {
+        dead::Verdict::Idle | dead::Verdict::HasRested => None,
+        dead::Verdict::Waits(_, why) => Some(format!("the nodes don't replace the node that is away: {why}")),
+        dead::Verdict::Takes(action) => Some(of_action(action, hook_failure)),
+    };
+    Vec::from_iter(about_dead.into_iter().chain(of_requests(requests))).join("; ")
+}
+
+fn of_action(Action { step, name, after, .. }: &Action, hook_failure: Option<&str>) -> String {
+    let what = match step {
+        Step::Refill => format!("run the refill hook, to bring {name} back with an empty disk"),
+        Step::Remove => format!("remove {name}, and copy its data from the other replicas"),
+        Step::Abort => format!("abort their change because of {name}"),
+    };
+    match (after.is_zero(), hook_failure) {
+        (false, _) => {
+            format!("if {name} stays away for another {}, the nodes {what}", how_long(after.as_secs() + 1))
+        }
+        (true, Some(failure)) => format!("the nodes {what}. Its last run has failed ({failure})"),
+        (true, None) => format!("the nodes now {what}"),
+    }
+}
+
+fn of_requests(verdict: &Verdict) -> Option<String> {
+    Some(match verdict {
+        Verdict::Idle => return None,
+        Verdict::Held(left) => format!(
+            "automatic changes are on hold for another {}; `quoral cluster hold 0` ends that",
+            how_long(left.as_secs())
+        ),
+        Verdict::Gathers(left) => format!(
+            "the nodes wait {} for further requests, before they commit the staged changes",
+            how_long(left.as_secs() + 1)
+        ),
+        Verdict::Waits(_, why) => format!("the nodes don't commit the staged changes yet: {why}"),
+        Verdict::Forgets(_) => "the nodes are about to forget a new node that does not answer".into(),
+        Verdict::Commits => "the nodes are about to commit the staged changes".into(),
+    })
+}
