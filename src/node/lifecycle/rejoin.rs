@@ -133,7 +133,7 @@ pub async fn has_left(config: &Config, env: &Env, storage: &dyn Storage) -> Resu
     Ok(matches!(answer, Ok(Ok((map, _))) if must_return(config, &map)))
 }
 
-/// Empties the data directory of a node that has left. If its storage still has records or hints, it is renamed and not deleted.
+/// Empties the data directory of a node that has left. If its storage still has records or hints, it is kept if the disk has room.
 pub fn start_afresh(dir: DataDir, storage: Arc<DiskStorage>) -> Result<(), StartError> {
     let keeps_writes = keeps_writes(&*storage)?;
     drop(storage);
@@ -141,7 +141,11 @@ pub fn start_afresh(dir: DataDir, storage: Arc<DiskStorage>) -> Result<(), Start
         return Ok(dir.discard()?);
     }
     let path = dir.path.clone();
-    aside::set_aside(&path).map_err(|error| DataDirError::Io { path, error })?;
+    if !aside::set_aside(&path).map_err(|error| DataDirError::Io { path, error })? {
+        tracing::warn!(
+            "the old records are deleted, because the disk has no room for them beside the new ones"
+        );
+    }
     Ok(())
 }
 

@@ -22,6 +22,7 @@ use crate::ring::transition::requests::leave_of;
 use crate::ring::transition::staging::{ClusterEdit, OwnEdit};
 use crate::rpc::messages::hello::Release;
 use crate::rpc::messages::status::Standing;
+use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
 /// How often the judges are asked.
@@ -134,9 +135,9 @@ impl Actor<'_> {
         let id = self.node.env.random().max(1);
         let for_dead = match dead {
             dead::Verdict::Takes(Action { step, node, name, after: Duration::ZERO }) => match step {
-                Step::Refill => {
-                    self.run_hook(&node.to_string(), &name).await.then_some(OwnEdit::Refilled(node, name))
-                }
+                Step::Refill if self.node.coordinator.clock.mono() < self.hook_rests_until => None,
+                // The hook may take so long that the other verdict is out of date afterwards.
+                Step::Refill => return self.run_hook(map, node, name).await,
                 Step::Remove => Some(OwnEdit::Remove(node, id)),
                 Step::Abort => Some(OwnEdit::Abort),
             },
@@ -156,24 +157,23 @@ impl Actor<'_> {
         }
     }
 
-    /// Returns whether the hook has succeeded. A failure is reported only if it differs from the last one.
-    async fn run_hook(&mut self, id: &str, name: &str) -> bool {
-        let clock = &self.node.coordinator.clock;
-        if clock.mono() < self.hook_rests_until {
-            return false;
-        }
-        let failure =
-            hook::run(self.hook, &[("DEAD_NODE", name), ("DEAD_NODE_ID", id)], HOOK_WITHIN).await.err();
-        self.hook_rests_until = clock.mono() + HOOK_AGAIN;
+    /// A failure is logged only if it differs from the last one.
+    async fn run_hook(&mut self, map: &ClusterMap, dead: NodeId, name: String) {
+        let variables = [("DEAD_NODE", &*name), ("DEAD_NODE_ID", &dead.to_string())];
+        let failure = hook::run(self.hook, &variables, HOOK_WITHIN).await.err();
+        self.hook_rests_until = self.node.coordinator.clock.mono() + HOOK_AGAIN;
         let earlier = std::mem::replace(&mut *self.judges.hook_failure.lock(), failure.clone());
-        if let Some(problem) = failure.as_ref().filter(|_| failure != earlier) {
-            tracing::warn!(node = name, problem, "the refill hook has not brought a dead node back yet");
-            self.node
-                .env
-                .audit
-                .by_node("change nodes", Some(format!("the refill hook for {name} is tried again")));
+        let Some(problem) = failure else {
+            self.node.edit_by_itself(map, ClusterEdit::Own(OwnEdit::Refilled(dead, name))).await;
+            return;
+        };
+        if earlier.is_none() {
+            let detail = format!("the refill hook runs for {name}, until it succeeds");
+            self.node.env.audit.by_node("change nodes", Some(detail));
         }
-        failure.is_none()
+        if earlier.as_ref() != Some(&problem) {
+            tracing::warn!(node = name, problem, "the refill hook has not brought a dead node back yet");
+        }
     }
 
     fn show(&self, requests: &Verdict, dead: &dead::Verdict) {

@@ -1,10 +1,11 @@
 //! Decides what the cluster does by itself about a node that stays away.
 //!
 //! It refills first, and moves partitions last. After `cluster.dead_after_ms`, a hook may bring the same node back with an empty disk.
-//! After twice that time the node is made to leave, in one commit with the requests of waiting newcomers. Its id is not banned. A hook
-//! that has not succeeded by then is still tried, so that the cluster gets its size back.
+//! After twice that time the node is made to leave, in one commit with the requests of waiting newcomers. Its id is not banned. Then
+//! the hook is due once more, so that the cluster gets its size back.
 //!
-//! A change that the nodes have committed themselves is aborted if it waits for a dead node, or if the node that it removes returns.
+//! A removal is aborted if its node returns. Any other change that the nodes have committed themselves is aborted if it waits for a
+//! dead node.
 //!
 //! It does not act while one of these rules holds. Only rules 1 and 5 to 7 concern an abort, and rule 3 concerns only a removal.
 //! 1. **A person is at work:** there is a hold, or a staged change that no node has asked for.
@@ -123,8 +124,8 @@ impl Judge {
         let action = |step, node, after| Ok(Some(Action { step, node, name: map.name_of(node), after }));
         if let Some(node) = map.plans.being_removed() {
             let is_back = facts.working.contains_key(&node) || facts.linked.contains(&node);
-            if !is_back || canary::is_on(Canary::ReturnIgnored) {
-                return Ok(None);
+            if !is_back || !map.can_abort() || canary::is_on(Canary::ReturnIgnored) {
+                return only_absentee(map, facts).map(|_| None);
             }
             check_hold(map)?;
             return action(Step::Abort, node, Duration::ZERO);
@@ -132,7 +133,8 @@ impl Judge {
         let Some(node) = only_absentee(map, facts)? else { return Ok(None) };
         let (absent, patience) = self.times(map, node, facts)?;
         let left = patience.saturating_sub(absent);
-        if map.plans.has_own_change() && map.obstacles(&facts.working).contains_key(&node) {
+        if map.plans.has_own_change() && map.can_abort() && map.obstacles(&facts.working).contains_key(&node)
+        {
             check_hold(map)?;
             return action(Step::Abort, node, left);
         }

@@ -21,7 +21,7 @@ impl ClusterMap {
                 let mut staged = self.clone();
                 staged.stage(&leave_of(*node))?;
                 next = staged.with_own_edit(&OwnEdit::Commit(*id))?;
-                let needs_hook = earlier.is_none() && !self.plans.lets_go(*node);
+                let needs_hook = !self.plans.lets_go(*node);
                 let name = self.name_of(*node);
                 next.plans.automation.cure = Some(Cure { node: *node, name, needs_hook, removal: Some(*id) });
             }

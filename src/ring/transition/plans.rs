@@ -138,7 +138,7 @@ pub struct Cure {
     pub node: NodeId,
     /// The hook needs it also when the node is no member any more.
     pub name: String,
-    /// Whether the node was removed before the hook has succeeded, and has not come back in another way.
+    /// Whether the node was removed, and neither the hook nor anything else has brought it back since.
     pub needs_hook: bool,
     /// The number of the change that removes it, if one was committed. That may have been aborted since.
     pub removal: Option<u64>,

@@ -152,7 +152,7 @@ impl ClusterMap {
         let up = voters.iter().filter(|id| reports.is_up(**id)).count();
         // The nodes abort the removal of a dead node that has returned.
         let has_returned = self.plans.being_removed().is_some_and(|node| reports.is_up(node));
-        if up <= voters.len() / 2 || has_returned {
+        if up <= voters.len() / 2 || has_returned && self.can_abort() {
             return Ok(None);
         }
         next.replace_members(staying);

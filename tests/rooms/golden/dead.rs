@@ -1,9 +1,11 @@
 //! The words of the scripts for `src/ring/automatic/dead.rs`, beside those of `automatic.rs`.
 //!
-//! `dead nodes=4` has a minute until a node counts as dead. `hook` adds a refill hook, and `w=1` sets that quorum.
+//! `dead nodes=4` has a minute until a node counts as dead. `hook` adds a refill hook, `w=1` sets that quorum, and `pairs`
+//! gives users two replicas and the ledger three.
 //! `> pass 30 down=n4` lets seconds pass, in which the other members miss that node. They see `goodbye`, and the members in `hears` still
 //! have contact. `> judge` takes the facts of the last `pass` and its own, and carries out a step that is due. A hook succeeds only with
-//! `> judge works`. `> restart n2` restarts a member, and `> end` lets all partitions move.
+//! `> judge works`. `> restart n2` restarts a member, and `> end` lets all partitions move. With `> end back`, the
+//! node that is removed is up meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,6 +32,10 @@ pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
     let mut requests = automatic::script(plan);
     if let Some(w) = options(plan).get("w") {
         requests.map.keyspaces[0].w = w.parse().expect("a number");
+    }
+    if plan.contains(&"pairs") {
+        requests.map.keyspaces[0].n = 2;
+        requests.map = requests.map.with_ledger().expect("possible").expect("it is new");
     }
     let judge = Judge::new(Duration::from_secs(60), plan.contains(&"hook"));
     Box::new(Script { requests, judge, watchers: BTreeMap::new(), now: Mono(0), weather: Vec::new() })
@@ -83,8 +89,8 @@ impl Script {
         [vec![said], edit.map_or(Vec::new(), |edit| self.requests.edit(&ClusterEdit::Own(edit)))].concat()
     }
 
-    fn end(&mut self) -> Vec<String> {
-        let map = finished(&self.requests.map);
+    fn end(&mut self, is_back: bool) -> Vec<String> {
+        let map = finished(&self.requests.map, self.requests.map.plans.being_removed().filter(|_| !is_back));
         let members = map.layout.members.iter().map(|member| member.name.clone());
         let said = format!("members {}, {} banned", Vec::from_iter(members).join(","), map.banned.len());
         self.requests.map = map;
@@ -98,7 +104,7 @@ impl Scripted for Script {
             ["pass", seconds, weather @ ..] => self.pass(seconds.parse().expect("a number"), weather),
             ["restart", who] => drop(self.watchers.remove(&node(who))),
             ["judge", facts @ ..] => return self.judge(now.0, facts),
-            ["end"] => return self.end(),
+            ["end", how @ ..] => return self.end(how == ["back"]),
             ["requests", facts @ ..] => return self.requests.feed(self.now, &[&["judge"], facts].concat()),
             _ => return self.requests.feed(now, words),
         }

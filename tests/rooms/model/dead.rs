@@ -31,11 +31,12 @@ use crate::canaries;
 const DEAD_AFTER: u64 = 8;
 const LASTS: u64 = 150;
 
-struct Copied<'a>(&'a ClusterMap);
+/// A map, and the node that is down.
+struct Copied<'a>(&'a ClusterMap, Option<NodeId>);
 
 impl Reports for Copied<'_> {
     fn is_up(&self, node: NodeId) -> bool {
-        self.0.plans.being_removed() != Some(node)
+        self.1 != Some(node)
     }
 
     fn report(&self, node: NodeId, partition: PartitionId, keyspaces: &[KeyspaceId]) -> Report {
@@ -51,9 +52,9 @@ impl Reports for Copied<'_> {
 }
 
 /// The map at the end of its change, if all copies succeed.
-pub fn finished(map: &ClusterMap) -> ClusterMap {
+pub fn finished(map: &ClusterMap, down: Option<NodeId>) -> ClusterMap {
     let mut map = map.clone();
-    while let Some((_, next)) = map.next_step(&Copied(&map)).expect("valid steps") {
+    while let Some((_, next)) = map.next_step(&Copied(&map, down)).expect("valid steps") {
         map = next;
     }
     map
@@ -254,8 +255,10 @@ impl World {
     }
 
     /// The cluster does without this disk, so a running node must have each write that is on it.
-    fn give_up(&mut self, dead: NodeId) -> Result<(), Flaw> {
-        if self.now - self.nodes[&dead].heard < DEAD_AFTER {
+    fn give_up(&mut self, dead: NodeId, step: Step) -> Result<(), Flaw> {
+        let Node { heard, gone, .. } = self.nodes[&dead];
+        let times = if step == Step::Remove { 2 } else { 1 } * if gone == Gone::WithGoodbye { 4 } else { 1 };
+        if self.now - heard < times * DEAD_AFTER {
             return Err(Flaw::NotDead);
         }
         let is_lost = |disks: &BTreeSet<NodeId>| !disks.iter().any(|disk| *disk != dead && self.runs(*disk));
@@ -275,7 +278,7 @@ impl World {
         };
         let is_member = map.member(node).is_some();
         if step != Step::Abort && is_member {
-            self.give_up(node)?;
+            self.give_up(node, step)?;
         }
         let edit = match step {
             Step::Refill if self.rng.random_bool(0.9) => return Ok(()),
@@ -294,17 +297,24 @@ impl World {
         Ok(())
     }
 
-    /// A change ends at some time at which all nodes that stay reach each other.
-    fn move_partitions(&mut self) {
-        let staying =
-            Vec::from_iter(self.members().into_iter().filter(|node| !self.map.plans.lets_go(*node)));
+    /// A change ends at some time at which all nodes that stay reach each other, and have their data.
+    fn move_partitions(&mut self) -> Result<(), Flaw> {
+        let staying = Vec::from_iter(
+            self.members().into_iter().filter(|node| self.map.plans.being_removed() != Some(*node)),
+        );
         let is_whole = staying.iter().all(|from| staying.iter().all(|to| self.reaches(*from, *to)));
-        if self.map.plans.change.is_some() && is_whole && self.rng.random_bool(0.1) {
-            self.map = finished(&self.map);
+        let is_complete = staying.iter().all(|node| self.nodes[node].is_refilled_until < self.now);
+        if self.map.plans.change.is_some() && is_whole && is_complete && self.rng.random_bool(0.1) {
+            if self.writes.iter().any(|(_, disks)| !staying.iter().any(|node| disks.contains(node))) {
+                return Err(Flaw::LostWrite);
+            }
+            let is_down = |node: &NodeId| !self.reaches(staying[0], *node);
+            self.map = finished(&self.map, self.map.plans.being_removed().filter(is_down));
             for (partition, disks) in &mut self.writes {
                 *disks = homes(&self.map, &self.map.keyspaces[0], *partition).iter().copied().collect();
             }
         }
+        Ok(())
     }
 
     fn second(&mut self) -> Result<(), Flaw> {
@@ -317,8 +327,7 @@ impl World {
                 self.act(me)?;
             }
         }
-        self.move_partitions();
-        Ok(())
+        self.move_partitions()
     }
 }
 
