@@ -1,17 +1,34 @@
 //! What the nodes will do by themselves, in words.
 
+use std::time::Duration;
+
 use super::status::words::how_long;
 use crate::ring::automatic::Verdict;
 use crate::ring::automatic::dead::{self, Action, Step};
+use crate::ring::transition::plans::Cure;
 
-/// Empty if they will do nothing. `hook_failure` is known only to the node that runs the hook.
-pub fn to_text(requests: &Verdict, dead: &dead::Verdict, hook_failure: Option<&str>) -> String {
+/// Empty if there is nothing to say. `rest` is what they have last done about a dead node, and for how much longer that counts.
+/// `hook_failure` is known only to the node that runs the hook.
+pub fn to_text(
+    requests: &Verdict,
+    dead: &dead::Verdict,
+    rest: Option<(Cure, Duration)>,
+    hook_failure: Option<&str>,
+) -> String {
     let about_dead = match dead {
         dead::Verdict::Idle | dead::Verdict::HasRested => None,
-        dead::Verdict::Waits(_, why) => Some(format!("the nodes don't replace the node that is away: {why}")),
+        dead::Verdict::Waits(_, why) => Some(format!("the nodes remove no dead node for now: {why}")),
         dead::Verdict::Takes(action) => Some(of_action(action, hook_failure)),
     };
-    Vec::from_iter(about_dead.into_iter().chain(of_requests(requests))).join("; ")
+    Vec::from_iter([rest.map(of_rest), about_dead, of_requests(requests)].into_iter().flatten()).join("; ")
+}
+
+fn of_rest((Cure { name, removal, .. }, left): (Cure, Duration)) -> String {
+    let what = if removal.is_some() { "decided to remove" } else { "ordered an empty disk for" };
+    format!(
+        "the nodes have {what} {name}, and leave any other dead node alone for {}",
+        how_long(left.as_secs())
+    )
 }
 
 fn of_action(Action { step, name, after, .. }: &Action, hook_failure: Option<&str>) -> String {
@@ -20,7 +37,7 @@ fn of_action(Action { step, name, after, .. }: &Action, hook_failure: Option<&st
         Step::Remove => format!("remove {name}, and copy its data from the other replicas"),
         Step::Abort => format!("abort their change because of {name}"),
     };
-    match (after.is_zero(), hook_failure) {
+    match (after.is_zero(), hook_failure.filter(|_| *step == Step::Refill)) {
         (false, _) => {
             format!("if {name} stays away for another {}, the nodes {what}", how_long(after.as_secs() + 1))
         }

@@ -102,7 +102,7 @@ fn a_dead_node_gets_its_hook_is_removed_and_joins_again() {
 
     json(&at, &["cluster", "hold", "1h"]);
     cluster.nodes[3].kill();
-    wait_until_it_says(&at, "don't replace the node that is away: there is a hold");
+    wait_until_it_says(&at, "remove no dead node for now: there is a hold");
     let has_metric = |node: &Node| {
         http_get(node.http, "/metrics")
             .is_ok_and(|(_, text)| text.contains("quoral_automatic_waits{rule=\"person\"} 1"))
@@ -112,12 +112,15 @@ fn a_dead_node_gets_its_hook_is_removed_and_joins_again() {
     wait_for_zones(&at, &["a", "b", "c"]);
     wait_until_it_says(&at, "no machine is free");
     assert_eq!(std::fs::read_to_string(called).expect("the hook has run").trim(), "n4");
-    assert!(cluster.nodes.iter().any(|node| node.log_text().contains("commit: n4 is dead, and leaves")));
+    assert!(cluster.nodes.iter().any(|node| node.log_text().contains("commit: the dead node n4 is removed")));
 
     // Its directory still says that it is a member.
     cluster.nodes[3].start();
     wait_for_zones(&at, &["a", "b", "c", "d"]);
-    assert_eq!(automatic_line(&at), "");
+    assert_eq!(
+        automatic_line(&at),
+        "the nodes have decided to remove n4, and leave any other dead node alone for 23 h"
+    );
     let (got, _) = cli(&at, &["get", "greeting", "--r", "3"]);
     assert!(said(&got).contains("hello"), "{}", said(&got));
     cluster.check();

@@ -87,9 +87,12 @@ impl NodeService {
 
     /// What the nodes will do by themselves, for people. Empty if they will do nothing.
     pub(super) async fn automatic_text(&self) -> String {
-        let Some(judges) = &self.judges else { return String::new() };
-        let (requests, dead) = self.verdicts(judges, &self.maps.current()).await;
-        to_text(&requests, &dead, judges.hook_failure.lock().as_deref())
+        let map = self.maps.current();
+        // A node that has left is told nothing any more.
+        let (Some(judges), Some(_)) = (&self.judges, map.member(self.me())) else { return String::new() };
+        let (requests, dead) = self.verdicts(judges, &map).await;
+        let rest = judges.dead.as_ref().and_then(|judge| judge.lock().rest(self.coordinator.clock.mono()));
+        to_text(&requests, &dead, rest, judges.hook_failure.lock().as_deref())
     }
 
     /// Returns whether the map is as the edit wants it. A verdict holds only for the `map` that was judged.
@@ -159,6 +162,12 @@ impl Actor<'_> {
 
     /// A failure is logged only if it differs from the last one.
     async fn run_hook(&mut self, map: &ClusterMap, dead: NodeId, name: String) {
+        if self.judges.hook_failure.lock().is_none() {
+            self.node
+                .env
+                .audit
+                .by_node("change nodes", Some(format!("the refill hook is started for {name}")));
+        }
         let variables = [("DEAD_NODE", &*name), ("DEAD_NODE_ID", &dead.to_string())];
         let failure = hook::run(self.hook, &variables, HOOK_WITHIN).await.err();
         self.hook_rests_until = self.node.coordinator.clock.mono() + HOOK_AGAIN;
@@ -167,10 +176,6 @@ impl Actor<'_> {
             self.node.edit_by_itself(map, ClusterEdit::Own(OwnEdit::Refilled(dead, name))).await;
             return;
         };
-        if earlier.is_none() {
-            let detail = format!("the refill hook runs for {name}, until it succeeds");
-            self.node.env.audit.by_node("change nodes", Some(detail));
-        }
         if earlier.as_ref() != Some(&problem) {
             tracing::warn!(node = name, problem, "the refill hook has not brought a dead node back yet");
         }
@@ -208,6 +213,9 @@ pub async fn run(node: Arc<NodeService>, config: ClusterConfig, mut admitted: wa
     let (Some(judges), true) = (&node.judges, admitted.wait_for(|admitted| *admitted).await.is_ok()) else {
         return std::future::pending().await;
     };
+    if let Some(program) = config.refill_hook.first().filter(|program| hook::is_missing(program)) {
+        tracing::warn!(program, "cluster.refill_hook names no file, so it will fail when a node is dead");
+    }
     let mut actor = Actor { node: &node, judges, hook: &config.refill_hook, hook_rests_until: Mono(0) };
     loop {
         let map = maps.borrow_and_update().clone();

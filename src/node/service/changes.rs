@@ -66,10 +66,14 @@ pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
         ClusterEdit::Withdraw(change) => format!("withdrawn: {}", staged(map, change)),
         ClusterEdit::Hold(lasts) => format!("hold for {} s", lasts.as_secs()),
         ClusterEdit::Clear => "clear".into(),
-        ClusterEdit::Abort | ClusterEdit::Own(OwnEdit::Abort) => "abort".into(),
+        ClusterEdit::Abort => "abort".into(),
+        ClusterEdit::Own(OwnEdit::Abort) => match map.plans.being_removed() {
+            Some(node) => format!("abort: {} has returned", map.name_of(node)),
+            None => "abort: the change waits for a dead node".into(),
+        },
         ClusterEdit::Commit(_) | ClusterEdit::Own(OwnEdit::Commit(_)) => commit(None),
         ClusterEdit::Own(OwnEdit::Remove(node, _)) => {
-            commit(Some(format!("{} is dead, and leaves", map.name_of(*node))))
+            commit(Some(format!("the dead node {} is removed", map.name_of(*node))))
         }
         ClusterEdit::Own(OwnEdit::Refilled(_, name)) => format!("the refill hook has succeeded for {name}"),
         ClusterEdit::Own(OwnEdit::Rested) => "the nodes may act on a dead node again".into(),

@@ -26,8 +26,9 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::transition::plans::Cure;
 use crate::ring::transition::requests::leave_of;
 use crate::ring::transition::room::KnownDisks;
-use crate::ring::transition::staging::ClusterEdit;
+use crate::ring::transition::staging::{ClusterEdit, EditError};
 use crate::types::ids::NodeId;
+use crate::types::policy::Keyspace;
 use crate::types::time::Mono;
 
 /// The time of rule 8.
@@ -111,6 +112,12 @@ impl Judge {
             }
             _ => Verdict::Idle,
         })
+    }
+
+    /// What the nodes have last done, and for how much longer rule 8 holds. Call [`Judge::by_map`] first.
+    pub fn rest(&self, now: Mono) -> Option<(Cure, Duration)> {
+        let (cure, seen) = self.cure.clone()?;
+        Some((cure, RESTS_FOR.saturating_sub(between(seen, now))))
     }
 
     pub fn by_facts(&self, map: &ClusterMap, facts: &Facts) -> Verdict {
@@ -220,7 +227,8 @@ fn check_settled(map: &ClusterMap, facts: &Facts) -> Result<(), Objection> {
     // A new copy must be compared with `Quorum::sources` owners. With a quorum of one, these are all of them.
     let keyspace = || {
         let keyspace = map.keyspaces.iter().find(|keyspace| keyspace.r.min(keyspace.w) < 2)?;
-        Some(format!("keyspace {:?} has a quorum of 1, so it needs all its replicas", keyspace.name))
+        let Keyspace { name, r, w, .. } = keyspace;
+        Some(format!("keyspace {name:?} has r = {r} and w = {w}, and both must be at least 2"))
     };
     let why = change().or_else(|| unsettled_nodes(map, facts)).or_else(keyspace);
     why.map_or(Ok(()), |why| Err((Rule::Unsettled, why)))
@@ -255,9 +263,13 @@ fn check_removal(map: &ClusterMap, node: NodeId, facts: &Facts) -> Result<(), Ob
         return Err((Rule::Unsettled, format!("the new node {} does not answer", silent.name)));
     }
     let warning = |why: String| (Rule::Warning, why);
+    let refused = |refusal| match refusal {
+        EditError::Invalid(invalid) => warning(format!("without {}, {}", map.name_of(node), invalid.problem)),
+        other => warning(other.to_string()),
+    };
     let staged = map.edited(&ClusterEdit::Request(leave_of(node)), None);
-    let staged = staged.map_err(|refusal| warning(refusal.to_string()))?.unwrap_or_else(|| map.clone());
-    let next = staged.preview().map_err(|refusal| warning(refusal.to_string()))?;
+    let staged = staged.map_err(refused)?.unwrap_or_else(|| map.clone());
+    let next = staged.preview().map_err(refused)?;
     if let Some(why) = unsettled_change(&staged, &next, facts, Some(node)) {
         return Err((Rule::Unsettled, why));
     }
