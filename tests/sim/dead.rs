@@ -218,3 +218,41 @@ fn a_node_that_was_cut_off_hears_that_it_was_removed() {
     };
     scene.until("it knows that", knows);
 }
+
+#[test]
+fn a_full_disk_holds_a_removal_back() {
+    apart!();
+    let mut scene = Scene::new(1, 4);
+    scene.cluster.hosts[1].storage.set_capacity(Some(0));
+    scene.cluster.crash(3, 0, false);
+    scene.run_for(5 * DEAD_AFTER_MS);
+    let leader = scene.cluster.hosts[0].service().expect("it serves");
+    assert!(leader.coordinator.metrics.automatic_waits.get(&[("rule", "capacity")]).is_some());
+    assert_eq!(scene.removal, None);
+}
+
+/// Otherwise the next edit of the map would begin that removal, perhaps days later and while another node is dead.
+#[test]
+fn a_removal_whose_proposal_has_failed_is_decided_at_once() {
+    apart!();
+    let mut scene = Scene::new(1, 4);
+    scene.cluster.crash(3, 0, false);
+    let leader = scene.cluster.hosts[0].service().expect("it serves");
+    scene.run_for(2 * DEAD_AFTER_MS);
+    scene.cluster.hosts[1..3].iter().for_each(|host| host.storage.set_sync_takes(Duration::from_millis(100)));
+    let due = || leader.coordinator.metrics.automatic_due.get(&[("action", "remove")]).map(|due| due.get());
+    // The gauge shows whole seconds, so it may say 0 one round too early.
+    while due() != Some(0) || scene.cluster.hosts[1].storage.unsynced() == 0 {
+        assert!(scene.cluster.now_ms() < 30_000, "no removal is proposed");
+        scene.cluster.step();
+    }
+    // The others accept the proposal, but the leader can't store the result.
+    scene.cluster.hosts[0].storage.set_capacity(Some(0));
+    scene.cluster.run_for(1_500);
+    assert_eq!(scene.cluster.newest_map().plans.automation.cure, None);
+    scene.cluster.heal();
+    crate::owners::step_until(&mut scene.cluster, "the abort", 30_000, |cluster| {
+        cluster.newest_map().plans.automation.cure.is_some() && is_over(cluster)
+    });
+    assert_eq!(scene.cluster.newest_map().layout.members.len(), 4);
+}

@@ -22,7 +22,7 @@ use crate::ring::transition::requests::leave_of;
 use crate::ring::transition::staging::{ClusterEdit, OwnEdit};
 use crate::rpc::messages::hello::Release;
 use crate::rpc::messages::status::Standing;
-use crate::types::ids::NodeId;
+use crate::types::ids::{MapVersion, NodeId};
 use crate::types::time::Mono;
 
 /// How often the judges are asked.
@@ -128,6 +128,8 @@ struct Actor<'a> {
     judges: &'a Judges,
     hook: &'a [String],
     hook_rests_until: Mono,
+    /// An edit of this map has failed, and may still be decided.
+    undecided: Option<MapVersion>,
 }
 
 impl Actor<'_> {
@@ -155,8 +157,28 @@ impl Actor<'_> {
             Verdict::Commits => Some(ClusterEdit::Own(OwnEdit::Commit(id))),
             Verdict::Idle | Verdict::Gathers(_) | Verdict::Held(_) | Verdict::Waits(..) => None,
         };
-        if let Some(edit) = for_dead.map(ClusterEdit::Own).or(for_requests) {
-            self.node.edit_by_itself(map, edit).await;
+        match for_dead.map(ClusterEdit::Own).or(for_requests) {
+            Some(edit) => self.propose(map, edit).await,
+            None => self.end_vote(map).await,
+        }
+    }
+
+    async fn propose(&mut self, map: &ClusterMap, edit: ClusterEdit) {
+        let what = describe_edit(map, &edit);
+        if !self.node.edit_by_itself(map, edit).await
+            && self.undecided.replace(map.version) != Some(map.version)
+        {
+            self.node
+                .env
+                .audit
+                .by_node("change nodes", Some(format!("proposed, and may be made later: {what}")));
+        }
+    }
+
+    /// The node that has proposed an edit does this also when it no longer leads, because no other knows of it.
+    async fn end_vote(&self, map: &ClusterMap) {
+        if self.undecided == Some(map.version) {
+            self.node.edit_by_itself(map, ClusterEdit::Own(OwnEdit::Nothing)).await;
         }
     }
 
@@ -216,7 +238,8 @@ pub async fn run(node: Arc<NodeService>, config: ClusterConfig, mut admitted: wa
     if let Some(program) = config.refill_hook.first().filter(|program| hook::is_missing(program)) {
         tracing::warn!(program, "cluster.refill_hook names no file, so it will fail when a node is dead");
     }
-    let mut actor = Actor { node: &node, judges, hook: &config.refill_hook, hook_rests_until: Mono(0) };
+    let mut actor =
+        Actor { node: &node, judges, hook: &config.refill_hook, hook_rests_until: Mono(0), undecided: None };
     loop {
         let map = maps.borrow_and_update().clone();
         let for_zone = config.zone().and_then(|zone| map.edit_for_zone(me, zone));
@@ -231,6 +254,7 @@ pub async fn run(node: Arc<NodeService>, config: ClusterConfig, mut admitted: wa
         } else {
             actor.show(&Verdict::Idle, &dead::Verdict::Idle);
             judges.hook_failure.lock().take();
+            actor.end_vote(&map).await;
         }
         let members = u32::try_from(map.layout.members.len()).unwrap_or(u32::MAX);
         match verdicts {

@@ -76,6 +76,7 @@ pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
             commit(Some(format!("the dead node {} is removed", map.name_of(*node))))
         }
         ClusterEdit::Own(OwnEdit::Refilled(_, name)) => format!("the refill hook has succeeded for {name}"),
+        ClusterEdit::Own(OwnEdit::Nothing) => "the last automatic change was not made".into(),
         ClusterEdit::Own(OwnEdit::Rested) => "the nodes may act on a dead node again".into(),
     }
 }

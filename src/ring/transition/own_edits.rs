@@ -41,6 +41,7 @@ impl ClusterMap {
                 next.plans.automation.cure =
                     Some(Cure { node: *node, name: name.clone(), needs_hook: false, removal });
             }
+            OwnEdit::Nothing => {}
             OwnEdit::Rested => next.plans.automation.cure = None,
         }
         Ok(next)

@@ -59,6 +59,8 @@ pub enum OwnEdit {
     Refilled(NodeId, String),
     /// Takes the record of the last action out of the map.
     Rested,
+    /// Ends the vote on the next version. An earlier proposal for it may win, which would otherwise happen at any later edit.
+    Nothing,
 }
 
 /// Why an edit was not made.
