@@ -12,6 +12,7 @@
 //! 3. A write with a request id can be repeated safely. So a silent node gets only a part of the time, and
 //!    then the next one is asked. The driver ends this time early if the node does not even say that it is there
 //!    (`src/quorum/silence.rs`).
+//!    Far from its replicas, the part is at least what a healthy write may need. Otherwise each node in turn would get too little.
 //! 4. If a node has surely not applied the write, and another one may do better, the next one is asked.
 //! 5. If any attempt may have been applied, the outcome of the whole is in doubt, whatever later attempts
 //!    say.
@@ -32,7 +33,7 @@ use crate::types::time::{Mono, millis};
 pub enum Patience {
     /// The node may be silent until the deadline, because the write must not be sent twice.
     AllTheTime,
-    /// The node may be silent for half of the time that is left.
+    /// The node may be silent for half of the time that is left, or for [`TRIPS`] round trips if that is longer.
     HalfOfIt,
     /// The node may be silent for half of the time that is left, but at most for [`A_WHILE_MS`]. The write is
     /// sloppy, so fallbacks can take it.
@@ -44,6 +45,8 @@ pub enum Patience {
 const A_WHILE_MS: u64 = 400;
 /// The time that a message needs to a near node and back, in milliseconds.
 const MARGIN_MS: u64 = 100;
+/// The round trips of a slow, but healthy write: to its coordinator, a quick vote that is declined, and two rounds.
+const TRIPS: u64 = 4;
 const _: () = assert!(MARGIN_MS < A_WHILE_MS, "a node that gets a forwarded write has time for it");
 
 impl Patience {
@@ -179,7 +182,7 @@ impl Forward {
         };
         let wait_ms = match self.patience {
             Patience::AllTheTime => left_ms,
-            Patience::HalfOfIt => left_ms / 2,
+            Patience::HalfOfIt => (left_ms / 2).max(TRIPS * self.distance_ms).min(left_ms),
             Patience::AWhile => (left_ms / 2).min(A_WHILE_MS + 4 * self.distance_ms),
         };
         // If another node may be asked later, this node must have stopped working on the write by then.

@@ -506,3 +506,31 @@ fn of_two_commits_on_two_sides_of_a_partition_one_wins() {
     step_until(&mut cluster, "the end of the change", 30_000, is_over);
     assert_eq!(cluster.newest_map().member(NodeId(2)).map(|member| member.weight), Some(2));
 }
+
+/// A node that has moved may be the only one with the map that has its new address, if it could not pass that map on.
+#[test]
+fn a_map_is_fetched_from_a_node_whose_new_address_only_that_map_has() {
+    apart!();
+    let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], Weather { tick_ms: 5, ..WEATHER }));
+    cluster.is_watched = false;
+    cluster.until_ready(10_000);
+    let operator = crate::operator::Operator::new(&mut cluster);
+    let id = cluster.hosts[2].id;
+    let adopt = |cluster: &mut Cluster, hosts: &[usize], address: &str| {
+        let map = cluster.newest_map().with_address(id, address).expect("valid").expect("another address");
+        for node in
+            Vec::from_iter(hosts.iter().map(|host| cluster.hosts[*host].service().expect("it serves")))
+        {
+            let map = map.clone();
+            operator.run(cluster, async move { node.maps.adopt(map).await.expect("it is stored") });
+        }
+    };
+    adopt(&mut cluster, &[0, 1, 2], "n3:7499");
+    cluster.crash(2, 0, false);
+    cluster.bounce(2);
+    cluster.until_ready(10_000);
+    adopt(&mut cluster, &[2], "n3:7401");
+    step_until(&mut cluster, "a link to the node", 20_000, |cluster| {
+        cluster.hosts[0].service().is_some_and(|node| node.coordinator.links.up(id).is_some())
+    });
+}

@@ -266,8 +266,8 @@ impl Maps {
             let version = self.current().version;
             let newest = newest_elsewhere(&members.borrow_and_update(), &links, version);
             if let Some((from, address)) = newest {
-                // The node may have joined lately. Then the map here does not have it, and there is no link to it.
-                let channel = match links.channel(from) {
+                // The node may have joined or moved lately. Then only the newer map has its address, and there is no link to it.
+                let channel = match links.up(from).and_then(|_| links.channel(from)) {
                     Some(channel) => Ok(channel),
                     None => link::channel(self.env.network.clone(), &address.to_string()),
                 };
