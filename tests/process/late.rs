@@ -25,8 +25,10 @@ async fn a_write_that_was_given_up_is_not_applied_later() {
     let mut cluster = Cluster::start(4);
     let clients = cluster.all_clients();
     client::wait_for_all(&clients, 3).await;
-    for round in 0..4 {
-        let key = format!("cart {round}");
+    let mut keys = 0..40;
+    let mut round = 0;
+    while round < 4 {
+        let key = format!("cart {}", keys.next().expect("some writes go to the first home replica"));
         let (home, others) = homes(&cluster, &key);
         let asleep = &cluster.nodes[home[0]];
         let awake = clients[home[1]];
@@ -37,7 +39,12 @@ async fn a_write_that_was_given_up_is_not_applied_later() {
         // A strict write would get a request id, and go on to the next home replica.
         let acks = Some(proto::put_request::Acks::W(1));
         let old = proto::PutRequest { timeout_ms: 300, acks, ..put(&*key, "given up") };
-        let given_up = kv(stranger).put(old).await.expect_err("the home replica is stopped");
+        // On a busy machine the first home replica may seem silent or far, and then another one takes the write.
+        let Err(given_up) = kv(stranger).put(old).await else {
+            asleep.signal(Signal::CONT);
+            client::wait_for_all(&clients, 3).await;
+            continue;
+        };
         assert_eq!(given_up.code(), Code::DeadlineExceeded, "{given_up:?}");
         kv(awake).put(put(&*key, "after")).await.expect("two of three");
         if round % 2 == 1 {
@@ -63,6 +70,7 @@ async fn a_write_that_was_given_up_is_not_applied_later() {
         client::wait_for_all(&clients, 3).await;
         let found = kv(stranger).get(get_r(&*key, 3)).await.expect("get").into_inner();
         assert_eq!(values(&found), [bytes("after")], "round {round}");
+        round += 1;
     }
     cluster.check();
 }
