@@ -248,7 +248,8 @@ fn a_removal_whose_proposal_has_failed_is_decided_at_once() {
     }
     // The others accept the proposal, but the leader can't store the result.
     scene.cluster.hosts[0].storage.set_capacity(Some(0));
-    scene.cluster.run_for(1_500);
+    scene.cluster.bounce(3);
+    scene.cluster.run_for(5_000);
     assert_eq!(scene.cluster.newest_map().plans.automation.cure, None);
     scene.cluster.heal();
     crate::owners::step_until(&mut scene.cluster, "the abort", 30_000, |cluster| {

@@ -514,8 +514,12 @@ fn a_map_is_fetched_from_a_node_whose_new_address_only_that_map_has() {
     let mut cluster = Cluster::new(Setup::plain(1, &[0, 0, 0], Weather { tick_ms: 5, ..WEATHER }));
     cluster.is_watched = false;
     cluster.until_ready(10_000);
+    // The others would also try the address of a node that their bootstrap lists name.
+    let copying = commit(&mut cluster, &[StagedChange::Add(member(3))], 1);
+    cluster.add_node(&copying);
+    step_until(&mut cluster, "the end of the join", 20_000, is_over);
     let operator = crate::operator::Operator::new(&mut cluster);
-    let id = cluster.hosts[2].id;
+    let id = cluster.hosts[3].id;
     let adopt = |cluster: &mut Cluster, hosts: &[usize], address: &str| {
         let map = cluster.newest_map().with_address(id, address).expect("valid").expect("another address");
         for node in
@@ -525,11 +529,12 @@ fn a_map_is_fetched_from_a_node_whose_new_address_only_that_map_has() {
             operator.run(cluster, async move { node.maps.adopt(map).await.expect("it is stored") });
         }
     };
-    adopt(&mut cluster, &[0, 1, 2], "n3:7499");
-    cluster.crash(2, 0, false);
-    cluster.bounce(2);
+    adopt(&mut cluster, &[0, 1, 2, 3], "n4:7499");
+    cluster.crash(3, 0, false);
+    cluster.run_for(2_000);
+    cluster.bounce(3);
     cluster.until_ready(10_000);
-    adopt(&mut cluster, &[2], "n3:7401");
+    adopt(&mut cluster, &[3], "n4:7401");
     step_until(&mut cluster, "a link to the node", 20_000, |cluster| {
         cluster.hosts[0].service().is_some_and(|node| node.coordinator.links.up(id).is_some())
     });
