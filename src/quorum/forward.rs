@@ -12,7 +12,7 @@
 //! 3. A write with a request id can be repeated safely. So a silent node gets only a part of the time, and
 //!    then the next one is asked. The driver ends this time early if the node does not even say that it is there
 //!    (`src/quorum/silence.rs`).
-//!    Far from its replicas, the part is at least what a healthy write may need. Otherwise each node in turn would get too little.
+//!    If the replicas are far away, a node gets at least four round trips. Otherwise the write could time out at each node in turn.
 //! 4. If a node has surely not applied the write, and another one may do better, the next one is asked.
 //! 5. If any attempt may have been applied, the outcome of the whole is in doubt, whatever later attempts
 //!    say.

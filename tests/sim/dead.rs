@@ -33,7 +33,7 @@ struct Scene {
     cluster: Cluster,
     /// When some member last had a link to each node.
     linked: BTreeMap<NodeId, u64>,
-    /// When each node had last been without one for long enough.
+    /// The last time at which no member had had a link to the node for twice `DEAD_AFTER_MS`.
     overdue: BTreeMap<NodeId, u64>,
     removal: Option<NodeId>,
 }
@@ -241,7 +241,7 @@ fn a_removal_whose_proposal_has_failed_is_decided_at_once() {
     scene.run_for(2 * DEAD_AFTER_MS);
     scene.cluster.hosts[1..3].iter().for_each(|host| host.storage.set_sync_takes(Duration::from_millis(100)));
     let due = || leader.coordinator.metrics.automatic_due.get(&[("action", "remove")]).map(|due| due.get());
-    // The gauge shows whole seconds, so it may say 0 one round too early.
+    // The metric rounds down to seconds, so 0 does not prove that the proposal was sent. A voter that waits for a sync does.
     while due() != Some(0) || scene.cluster.hosts[1].storage.unsynced() == 0 {
         assert!(scene.cluster.now_ms() < 30_000, "no removal is proposed");
         scene.cluster.step();

@@ -14,7 +14,7 @@ use crate::cli::output::{CliError, CliResult, Exit};
 enum Hindrance {
     /// Kubernetes has evicted it from a machine that does not answer, and waits for that machine to confirm the end of the pod.
     DeadMachine,
-    /// No machine that could take it has its volume.
+    /// It is unschedulable, and at least one machine was rejected because the volume is elsewhere.
     Volume,
     /// Something that an empty volume would not mend.
     Other,

@@ -83,7 +83,7 @@ mod tests {
     async fn a_hook_that_hangs_leaves_no_process_behind() {
         let failure =
             shell("sleep 600 & echo $! >&2; wait", Duration::from_secs(1)).await.expect_err("it hangs");
-        // On a very busy machine the shell may not have got that far.
+        // On a very busy machine the shell may be killed before it has printed the id of its child.
         let Some((_, child)) = failure.split_once(" s: ") else { return };
         let runs =
             || std::fs::read_to_string(format!("/proc/{child}/stat")).is_ok_and(|stat| !stat.contains(") Z"));

@@ -12,9 +12,9 @@
 //! 2. **Something is unsettled:** a change runs, releases differ, a node lacks data, or the others may lack writes of a keyspace.
 //! 3. **The plan has a warning:** too few nodes, too little or unknown room, or fewer zones.
 //! 4. **Capacity is short** on some member. Copying data could then overload it.
-//! 5. **Anyone doubts.** All other members must miss this node, and there must be two of them.
+//! 5. **Anyone doubts.** Every other member must report that it has no contact with the node. At least two must report that.
 //! 6. **A second node is away.** That may be a network partition, and the missing disks may have the only copies of a write.
-//! 7. **The time is not up** for some member. Each contact starts it again (`absence.rs`). A goodbye makes it four times as long.
+//! 7. **The time is not up** for some member. Each contact starts it again (`absence.rs`). A node that was stopped on purpose gets four times as long.
 //! 8. **It has acted within a day,** as the map records. The hook does not count against the removal of the same node.
 
 use std::time::Duration;
