@@ -47,7 +47,8 @@
 //!    each majority. Two such halves both have the nodes that stay, of which there must be one.
 //!
 //! **Being reachable.** A node may reach all others while no other node reaches it, because its address has
-//! changed. Then it gets no writes, and must not report that it is ready (see [`is_reached`]).
+//! changed. Then it gets no writes, and must not report that it is ready (see [`is_reached`]). And a node that
+//! has just started counts in the quorums of another one only when that one has a link to it (see [`awaits_callers`]).
 
 use std::time::Duration;
 
@@ -229,6 +230,12 @@ pub fn is_reached(others: &[Connected], own: OwnAddress) -> bool {
         }
 }
 
+/// Whether a running node has no link to this one yet. Far nodes need some round trips more for that than near ones. If this node
+/// were ready before, the next node might be stopped while they count both as down.
+pub fn awaits_callers(others: &[Connected]) -> bool {
+    others.iter().any(|other| other.to && !other.from)
+}
+
 /// Whether a node should put its address into the cluster map, because the others look for it elsewhere. `own`
 /// judges the address in the map. `is_set` says whether an operator has set the address of this node.
 ///
@@ -236,7 +243,7 @@ pub fn is_reached(others: &[Connected], own: OwnAddress) -> bool {
 /// and the map must follow. If the address in the map is unknown, it is a name that can't be looked up. It may only be
 /// late, so it is replaced only if both are true.
 pub fn has_moved(others: &[Connected], own: OwnAddress, is_set: bool) -> bool {
-    let is_sought_elsewhere = others.iter().any(|other| other.to && !other.from);
+    let is_sought_elsewhere = awaits_callers(others);
     match own {
         OwnAddress::Right => false,
         OwnAddress::Wrong => is_sought_elsewhere || is_set,

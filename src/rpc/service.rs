@@ -84,6 +84,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// The level whose protocol this node uses with another one, if that node was accepted after a greeting. `nonce`
     /// names the run of its process.
     fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel>;
+    /// Must be called at the first request in the stream of an accepted node. It proves that the link is up at that node too.
+    fn called_by(&self, node: NodeId);
     /// Must be called when the stream of an accepted node has ended.
     fn gone(&self, node: NodeId, nonce: Nonce);
     /// Notes the clocks of another node. Returns the present time by that node's monotonic clock.
@@ -321,6 +323,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         tokio::spawn(async move {
             let under_way = Arc::new(AtomicUsize::new(0));
             let mut sender: Option<Linked<H>> = None;
+            let mut has_asked = false;
             while let Some(message) = messages.next().await {
                 let message = match message {
                     Ok(message) => message,
@@ -349,6 +352,11 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                 {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
+                }
+                // A link begins with a ping.
+                if !has_asked && !message.operations.is_empty() {
+                    has_asked = true;
+                    node.called_by(*id);
                 }
                 if let Err(error) = take_message(linked, message, &send, &under_way) {
                     tracing::error!(from = %id, %error, "a message is refused; the connection ends");

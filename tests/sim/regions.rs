@@ -126,3 +126,17 @@ fn the_cluster_map_outlasts_the_largest_zone() {
     let created = stage.operator.run(&mut stage.cluster, async { create(channel(1), "new", 1).await });
     created.expect("the voters of the other zones are a majority");
 }
+
+#[test]
+fn a_node_is_ready_only_when_the_far_nodes_have_a_link_to_it() {
+    apart!();
+    let mut stage = stage(3, WORLD);
+    stage.cluster.crash(0, Cluster::LOSES_ALL, false);
+    stage.wait_out(Stage::unconnected).expect("the links break");
+    stage.cluster.bounce(0);
+    let began_ms = stage.cluster.now_ms();
+    while !stage.operator.unready(&mut stage.cluster, &[0]).is_empty() {
+        assert!(stage.cluster.now_ms() < began_ms + 4_000, "it does not become ready");
+    }
+    assert_eq!(stage.unconnected(), None);
+}

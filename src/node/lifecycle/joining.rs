@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::error::StartError;
 use super::founding;
-use super::own_address::OwnPlace;
+use super::own_address::{OwnPlace, connected};
 use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
 use crate::node::peers::links::{Contact, Links, Neighbour};
@@ -25,7 +25,8 @@ use crate::types::ids::NodeId;
 /// How often the answers are judged while none of them changes. Some decisions depend on the time.
 const TICK: Duration = Duration::from_millis(250);
 /// If no other node has reached this one for so long, it reports that it is not ready, and logs an error.
-/// Connections end and begin again, and the first ones take a moment.
+/// Connections end and begin again, and the first ones take a moment. After its start, a node that one other
+/// reaches waits as long for the links of all. If one is missing then, the fault may be at its other end.
 const OUT_OF_REACH: Duration = Duration::from_secs(5);
 /// How often the own address is looked up while no other node reaches this one.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -205,6 +206,7 @@ impl Joining {
         // the opposite.
         let mut was_reached = self.unreached.borrow().is_none();
         let mut since = Instant::now();
+        let mut first_reached = None;
         let mut is_logged = false;
         while *serving.borrow_and_update() == Serving::Ready {
             let callers_now = callers.borrow_and_update().clone();
@@ -212,7 +214,9 @@ impl Joining {
             let others = self.links.neighbours();
             let problem = place.problem(&others, &callers_now).await;
             if problem.is_none() {
-                (since, was_reached) = (Instant::now(), true);
+                since = Instant::now();
+                was_reached |= !joining::awaits_callers(&connected(&others, &callers_now))
+                    || first_reached.get_or_insert(since).elapsed() >= OUT_OF_REACH;
                 if std::mem::take(&mut is_logged) {
                     tracing::info!("the other nodes reach this one");
                 }
@@ -226,7 +230,7 @@ impl Joining {
                 is_logged = true;
             }
             if problem.is_none() || !was_reached || has_lasted {
-                self.unreached.send_replace(problem);
+                self.unreached.send_replace(problem.or_else(|| (!was_reached).then(|| NOT_KNOWN.into())));
             }
             tokio::select! {
                 biased;

@@ -239,8 +239,12 @@ impl Handshakes {
         let level = known.level;
         drop(accepted);
         self.links.renew_clocks(node);
-        self.links.set_caller(node, true);
         Some(level)
+    }
+
+    /// Notes that another node has begun to use its stream.
+    pub fn called_by(&self, node: NodeId) {
+        self.links.set_caller(node, true);
     }
 
     /// Notes that a stream of an accepted process has ended.

@@ -330,6 +330,10 @@ impl PeerHandler for Peers {
         self.handshakes.accepts(node, nonce)
     }
 
+    fn called_by(&self, node: NodeId) {
+        self.handshakes.called_by(node);
+    }
+
     fn gone(&self, node: NodeId, nonce: Nonce) {
         self.handshakes.gone(node, nonce);
     }
