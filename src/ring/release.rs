@@ -42,6 +42,8 @@ pub struct Brings {
     /// Whether a replica remembers the request id of each write that it acknowledges, even if it has a newer version. Then
     /// it can be found out that a write never took effect (`src/quorum/inquiry.rs`).
     pub witnesses: bool,
+    /// Whether a node sends a ping as soon as its link is up.
+    pub first_pings: bool,
     /// Whether the cluster map can have users and rights (`src/ring/access.rs`).
     pub access: bool,
     /// Whether there can be `cas` keyspaces, with their records and peer requests (`src/quorum/cas/mod.rs`).
@@ -160,6 +162,7 @@ impl ReleaseLevel {
             identity_format: if level >= 2 { 3 } else { 2 },
             request_packs: level >= 3,
             witnesses: level >= 3,
+            first_pings: level >= 4,
             access: level >= 4,
             cas: level >= 5,
             feed: level >= 6,

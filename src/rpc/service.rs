@@ -323,7 +323,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         tokio::spawn(async move {
             let under_way = Arc::new(AtomicUsize::new(0));
             let mut sender: Option<Linked<H>> = None;
-            let mut has_asked = false;
+            let mut awaits_ping = false;
             while let Some(message) = messages.next().await {
                 let message = match message {
                     Ok(message) => message,
@@ -342,6 +342,10 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                     let Some(agreed) = node.accepts(id, nonce) else { break };
                     has_checksums.store(agreed.brings().message_checksums, Ordering::Release);
                     sender = Some(Linked { handler: node.clone(), id, nonce });
+                    awaits_ping = agreed.brings().first_pings;
+                    if !awaits_ping {
+                        node.called_by(id);
+                    }
                     if let Some(connection) = &connection {
                         connection.keep();
                     }
@@ -353,9 +357,8 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
                 }
-                // A link begins with a ping.
-                if !has_asked && !message.operations.is_empty() {
-                    has_asked = true;
+                if awaits_ping && !message.operations.is_empty() {
+                    awaits_ping = false;
                     node.called_by(*id);
                 }
                 if let Err(error) = take_message(linked, message, &send, &under_way) {
