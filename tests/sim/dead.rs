@@ -220,6 +220,20 @@ fn a_node_that_was_cut_off_hears_that_it_was_removed() {
 }
 
 #[test]
+fn a_node_that_is_back_in_time_keeps_its_partitions_and_its_disk() {
+    apart!();
+    let mut scene = Scene::new(1, 4);
+    scene.run_for(1_000);
+    let before = scene.cluster.newest_map();
+    scene.cluster.crash(3, 0, false);
+    scene.run_for(DEAD_AFTER_MS);
+    scene.cluster.bounce(3);
+    scene.run_for(4 * DEAD_AFTER_MS);
+    assert_eq!(scene.cluster.newest_map(), before, "each move needs a new map");
+    assert!(!scene.cluster.hosts[3].service().expect("it serves").coordinator.refill.is_filling());
+}
+
+#[test]
 fn a_full_disk_holds_a_removal_back() {
     apart!();
     let mut scene = Scene::new(1, 4);
