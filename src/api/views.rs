@@ -5,6 +5,7 @@ use crate::antientropy::progress::NodeRepair;
 use crate::hinted::kept::KeptHints;
 use crate::replica::quarantine::DamageReport;
 use crate::replica::refill::RefillView;
+use crate::ring::losses::{Stop, Survival};
 use crate::ring::served::{Served, Working};
 use crate::ring::transition::room::KnownDisks;
 use crate::security::posture::Posture;
@@ -98,8 +99,11 @@ pub struct StatusView {
     pub map_problem: Option<String>,
     /// What an operator should know about TLS and keys.
     pub security_notes: Vec<String>,
-    /// Missing links, badly spread voters, and too few partitions or replicas.
+    /// Missing links, badly spread voters, and too few partitions.
     pub shape_notes: Vec<String>,
+    pub survival: Survival,
+    /// Whether the answering node may be stopped.
+    pub stop: Stop,
     /// The mark of the last backup of each keyspace that has one.
     pub backups: Vec<(String, WallMs)>,
     /// The keyspaces that are closed for a restore.

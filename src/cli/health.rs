@@ -16,6 +16,7 @@ use super::global::{Global, parse_duration};
 use super::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto;
 use crate::report::sites;
+use crate::text::escape::printable;
 
 /// The service that says whether a node takes requests.
 const TAKES_REQUESTS: &str = "quoral.v1.Kv";
@@ -36,7 +37,7 @@ pub struct HealthArgs {
     /// Check that every member of the cluster is ready, as /readyz says.
     #[arg(long)]
     all: bool,
-    /// Check that the node may be stopped: all members are ready, or this one is not ready anyway.
+    /// Check that the node may be stopped: all members are ready and keep their quorums, or this one is not ready anyway.
     #[arg(long, conflicts_with = "all")]
     may_stop: bool,
     /// Check again every second until the check passes, for at most this time.
@@ -50,7 +51,11 @@ impl HealthArgs {
         let client = global.client()?;
         let began = Instant::now();
         let mut said = String::new();
-        while let Err(error) = self.check(&client, global).await {
+        let warning = loop {
+            let error = match self.check(&client, global).await {
+                Ok(warning) => break warning,
+                Err(error) => error,
+            };
             if error.exit == Exit::Denied {
                 return Err(error);
             }
@@ -63,24 +68,33 @@ impl HealthArgs {
                 said = why;
             }
             tokio::time::sleep(EVERY).await;
+        };
+        if let Some(warning) = &warning {
+            output::note(format!("health: warning: {}", printable(warning)));
         }
         if global.json() {
-            output::print_json(&json!({ "ok": true }))?;
+            let mut answer = json!({ "ok": true });
+            if let Some(warning) = warning {
+                answer["warning"] = warning.into();
+            }
+            output::print_json(&answer)?;
         } else {
             output::print_line("ok")?;
         }
         Ok(Exit::Done)
     }
 
-    async fn check(&self, client: &Client, global: &Global) -> Result<(), CliError> {
+    /// Returns a warning if the check passes, although a stop of the node may fail requests.
+    async fn check(&self, client: &Client, global: &Global) -> Result<Option<String>, CliError> {
         if !self.all && !self.may_stop {
-            return ask(client, TAKES_REQUESTS, "the node takes no requests; `quoral status` says why").await;
+            ask(client, TAKES_REQUESTS, "the node takes no requests; `quoral status` says why").await?;
+            return Ok(None);
         }
+        // A node that is not ready may still count in quorums. But a restart may be what it needs.
         if self.may_stop && is_unready(client).await {
-            return Ok(());
+            return Ok(status(client).await.ok().as_ref().and_then(risk_of_stop));
         }
-        let status = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
-        let status = client.call_cluster(Op::Read, status).await?;
+        let status = status(client).await?;
         let mut problems = Vec::new();
         for node in &status.nodes {
             match is_ready(node, global).await {
@@ -89,7 +103,7 @@ impl HealthArgs {
                 Err(why)
                     if self.may_stop && node.node_id == status.answered_by && why.exit != Exit::Denied =>
                 {
-                    return Ok(());
+                    return Ok(risk_of_stop(&status));
                 }
                 // A user without the right `monitor` gets no names.
                 Err(why) if node.name.is_empty() => problems.push(format!("{}: {why}", node.node_id)),
@@ -99,18 +113,33 @@ impl HealthArgs {
         if !problems.is_empty() {
             return Err(CliError::error(problems.join("; ")));
         }
+        if self.may_stop && !status.stop_obstacle.is_empty() {
+            return Err(CliError::error(printable(&status.stop_obstacle)));
+        }
         // A lost site must not fail the check, or the nodes that are left could not be restarted.
         let warnings = sites::warnings(&status);
         if !warnings.is_empty() {
             output::note(format!("health: warning:{warnings}"));
         }
-        Ok(())
+        Ok(if self.may_stop { risk_of_stop(&status) } else { None })
     }
 }
 
-/// The check of `--may-stop`, once.
+async fn status(client: &Client) -> Result<proto::StatusResponse, CliError> {
+    let status = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
+    client.call_cluster(Op::Read, status).await
+}
+
+fn risk_of_stop(status: &proto::StatusResponse) -> Option<String> {
+    if status.routing_only {
+        return Some("the quorums were not checked, because this user lacks the right `monitor`".into());
+    }
+    [&status.stop_obstacle, &status.stop_warning].into_iter().find(|text| !text.is_empty()).cloned()
+}
+
+/// The check of `--may-stop`, once, without its warning.
 pub async fn may_stop(client: &Client, global: &Global) -> Result<(), CliError> {
-    HealthArgs { all: false, may_stop: true, wait: None }.check(client, global).await
+    HealthArgs { all: false, may_stop: true, wait: None }.check(client, global).await.map(drop)
 }
 
 /// A refused login says nothing about the node, so it must not count as leave to stop it.

@@ -238,8 +238,14 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
     };
     let mut text = columns::wrap(WIDTH, &verdict::text(status)) + &table + rates;
     let histories = status.histories.as_ref().filter(|all| !all.histories.is_empty()).map(size_line);
-    let facts =
-        [size_lines(status, is_wide), histories, sites::summary(status), backups_line(status, is_wide)];
+    let survived = Some(printable(&status.survived_loss));
+    let facts = [
+        survived,
+        size_lines(status, is_wide),
+        histories,
+        sites::summary(status),
+        backups_line(status, is_wide),
+    ];
     for line in notes::text(status).lines().chain(facts.iter().flatten().flat_map(|fact| fact.lines())) {
         text += &columns::wrap(WIDTH, line);
     }

@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::delivery::Answer;
 use super::kept::OnlyCopies;
 use super::numbers::Numbers;
 use super::progress::Rate;
@@ -35,6 +36,7 @@ use crate::storage::schema;
 use crate::storage::{Batch, Storage, StorageError};
 use crate::types::backlog::Backlog;
 use crate::types::ids::NodeId;
+use crate::types::limits::HINTS_STALLED_AFTER;
 use crate::types::time::{Mono, WallMs, millis};
 
 /// The date of a hint that never gets too old, because all purges wait for it (`src/hinted/reports.rs`).
@@ -72,6 +74,15 @@ pub struct Account {
     pub delivered: u64,
     /// How fast hints are delivered to the target.
     pub rate: Rate,
+    /// When a connection first broke with a hint in flight, since the target last took one.
+    lost_since: Option<Mono>,
+}
+
+impl Account {
+    /// See [`super::kept::KeptHints::is_stalled`].
+    pub fn is_stalled(&self, now: Mono) -> bool {
+        self.hints > 0 && self.lost_since.is_some_and(|since| now >= since + HINTS_STALLED_AFTER)
+    }
 }
 
 /// Counts the writes that one target missed and for which no hint was stored, since this node was started.
@@ -403,6 +414,16 @@ impl Book {
         if let Some(account) = self.accounts.get_mut(&target) {
             account.delivered += 1;
             account.rate.count(at);
+        }
+    }
+
+    /// A refusal changes nothing, because a link that is down refuses too.
+    pub fn answered(&mut self, at: Mono, target: NodeId, answer: Answer) {
+        let Some(account) = self.accounts.get_mut(&target) else { return };
+        match answer {
+            Answer::Lost => account.lost_since = account.lost_since.or(Some(at)),
+            Answer::Stored | Answer::StoredForNow | Answer::TooOld => account.lost_since = None,
+            Answer::Refused => {}
         }
     }
 

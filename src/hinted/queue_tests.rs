@@ -34,6 +34,20 @@ fn all(storage: &MemoryStorage, target: NodeId) -> Vec<Hint> {
 }
 
 #[test]
+fn hints_are_stalled_while_only_broken_connections_answer() {
+    let storage = MemoryStorage::default();
+    let mut book = Book::load(&storage, limits()).expect("readable");
+    add(&mut book, &storage, NOW, A).expect("kept");
+    let answers = [(0, Answer::Lost), (4, Answer::Refused), (5, Answer::Lost), (6, Answer::Stored)];
+    let is_stalled = answers.map(|(second, answer)| {
+        let at = Mono(second * 1_000_000);
+        book.answered(at, A, answer);
+        book.accounts()[&A].is_stalled(at)
+    });
+    assert_eq!(is_stalled, [false, false, true, false]);
+}
+
+#[test]
 fn hints_come_back_in_order_page_by_page_and_survive_a_restart() {
     let storage = MemoryStorage::default();
     let mut book = Book::load(&storage, limits()).expect("readable");

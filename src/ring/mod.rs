@@ -63,6 +63,7 @@ pub mod kept;
 pub mod keyspaces;
 pub mod layout;
 pub mod ledger;
+pub mod losses;
 pub mod member;
 pub mod modes;
 pub mod new_restore;

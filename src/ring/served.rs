@@ -3,15 +3,18 @@
 //! A get needs `r` owners of each list that is in use, and a put needs `w` of them. An owner does not count in the
 //! partitions that it refuses. In a keyspace with sloppy quorums other nodes can take the place of owners. A write is
 //! coordinated by an owner, so it succeeds only if an owner reaches enough of the others.
+//!
+//! [`Group::outcome`] is the one place that decides this. `losses.rs` asks it what a further loss would do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::layout::ClusterMap;
+use super::layout::{ClusterMap, Member};
 use super::transition::assignment::Owner;
+use super::transition::quorum::Quorum;
 use super::transition::tables::Table;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
-use crate::types::policy::Conflicts;
+use crate::types::policy::{Conflicts, Keyspace};
 
 /// What clients of one keyspace can't do, if they use its own `r` and `w`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,15 +58,32 @@ pub struct Handicaps {
 /// The members that answer and take requests. All others are *away*.
 pub type Working = BTreeMap<NodeId, Handicaps>;
 
-/// How the links of other nodes differ from those of the node through which the requests come.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bridges {
-    /// The node through which the requests come.
-    pub from: NodeId,
-    /// The first node of each pair has a link to the second, and `from` has none.
-    pub links: BTreeSet<(NodeId, NodeId)>,
-    /// The first node of each pair has no link to the second, and `from` has one.
+/// All that decides which requests succeed, beside the cluster map.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Situation {
+    pub working: Working,
+    /// The first node of each pair has no usable link to the second.
     pub cuts: BTreeSet<(NodeId, NodeId)>,
+}
+
+impl Situation {
+    /// All links work.
+    pub fn of(working: Working) -> Situation {
+        Situation { working, cuts: BTreeSet::new() }
+    }
+
+    /// The situation for the keys whose records are damaged, if each node has such keys in its `damaged` partitions. Nodes don't
+    /// tell which keys these are, so two replicas with different damage count like two with the same.
+    #[must_use]
+    pub fn with_damage(mut self, damaged: &BTreeMap<NodeId, Gaps>) -> Situation {
+        for (node, handicaps) in &mut self.working {
+            for (keyspace, gap) in damaged.get(node).into_iter().flatten() {
+                let own = Arc::make_mut(handicaps.gaps.entry(*keyspace).or_default());
+                own.unreadable.extend(&gap.unreadable);
+            }
+        }
+        self
+    }
 }
 
 impl Handicaps {
@@ -75,162 +95,165 @@ impl Handicaps {
     }
 }
 
-/// How many owners one list has, and how many nodes can read and write for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Count {
-    owners: usize,
-    read: usize,
-    write: usize,
-}
-
-/// The counts of a partition's first list of owners, and of its second one.
-type Lists = (Count, Option<Count>);
-
-/// Whom the requests for one partition can reach.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Reach {
-    /// From the node through which the requests come.
-    direct: Lists,
-    /// From each owner that can coordinate a write. Without such an owner, this has only `direct`.
-    forwarded: BTreeSet<Lists>,
-    /// Whether the node through which the requests come is an owner.
-    is_local: bool,
-}
-
 /// What a member can do in one keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Replica<'a> {
-    id: NodeId,
-    reads: bool,
-    writes: bool,
+    is_up: bool,
+    has_room: bool,
     gap: Option<&'a Gap>,
 }
 
 impl Replica<'_> {
-    fn lacks(&self, partition: PartitionId) -> bool {
-        self.gap.is_some_and(|gap| gap.unreadable.contains(&partition))
+    fn reads(self, partition: PartitionId) -> bool {
+        self.is_up && !self.gap.is_some_and(|gap| gap.unreadable.contains(&partition))
     }
 
-    fn refuses_writes(&self, partition: PartitionId) -> bool {
-        self.gap.is_some_and(|gap| gap.unwritable.contains(&partition))
+    fn writes(self, partition: PartitionId) -> bool {
+        self.has_room && !self.gap.is_some_and(|gap| gap.unwritable.contains(&partition))
     }
 }
 
-/// How many partitions have each reach. `members` is in the order of the map.
-fn counts(
-    table: &Table,
-    members: &[Replica<'_>],
-    is_sloppy: bool,
-    bridges: Option<&Bridges>,
-) -> BTreeMap<Reach, u32> {
-    let member = |owner: &Owner| &members[usize::from(owner.node)];
-    let mut counts = BTreeMap::new();
-    for (assignment, partition) in table.partitions.iter().zip((0..=u16::MAX).map(PartitionId)) {
-        // Without a coordinator, this counts for the node through which the requests come.
-        let count = |owners: &[Owner], coordinator: Option<NodeId>| {
-            let link_to = |far: &Replica<'_>| bridges.zip(coordinator.map(|near| (near, far.id)));
-            let is_bridged =
-                |far: &&Replica<'_>| link_to(far).is_some_and(|(of, link)| of.links.contains(&link));
-            let is_cut = |far: &&Replica<'_>| link_to(far).is_some_and(|(of, link)| of.cuts.contains(&link));
-            let bridged = owners.iter().map(member).filter(is_bridged).count();
-            let mut count = Count { owners: owners.len(), read: bridged, write: bridged };
-            let add = |node: &Replica<'_>| {
-                count.read += usize::from(node.reads && !node.lacks(partition));
-                count.write += usize::from(node.writes && !node.refuses_writes(partition));
-            };
-            match is_sloppy {
-                true => members.iter().filter(|node| !is_cut(node)).for_each(add),
-                false => owners.iter().map(member).filter(|node| !is_cut(node)).for_each(add),
+/// Which requests for a partition succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Outcome {
+    pub reads: bool,
+    pub writes: bool,
+}
+
+/// Keyspaces whose requests succeed and fail together. A table may have a thousand keyspaces, but few such groups.
+pub(super) struct Group<'a> {
+    map: &'a ClusterMap,
+    table: &'a Table,
+    cuts: &'a BTreeSet<(NodeId, NodeId)>,
+    /// In the order of the members.
+    replicas: Vec<Replica<'a>>,
+    pub keyspaces: Vec<&'a Keyspace>,
+}
+
+impl<'a> Group<'a> {
+    pub fn all(map: &'a ClusterMap, tables: &'a [Table], situation: &'a Situation) -> Vec<Group<'a>> {
+        let mut groups = BTreeMap::new();
+        for (number, table) in tables.iter().enumerate() {
+            for keyspace in table.keyspaces.keys().filter_map(|id| map.keyspace_by_id(*id)) {
+                let replica = |member: &Member| {
+                    let handicaps = situation.working.get(&member.id);
+                    Replica {
+                        is_up: handicaps.is_some(),
+                        has_room: handicaps.is_some_and(|of| !of.is_disk_full),
+                        gap: handicaps.and_then(|of| of.gaps.get(&keyspace.id)).map(|gap| &**gap),
+                    }
+                };
+                let replicas = Vec::from_iter(map.layout.members.iter().map(replica));
+                let next = map.plans.change.as_ref().and_then(|change| change.quorums.get(&keyspace.id));
+                let rules =
+                    (keyspace.r, keyspace.w, next, keyspace.sloppy, keyspace.conflicts == Conflicts::Cas);
+                let group =
+                    groups.entry((number, rules, replicas)).or_insert_with_key(|(_, _, replicas)| Group {
+                        map,
+                        table,
+                        cuts: &situation.cuts,
+                        replicas: replicas.clone(),
+                        keyspaces: Vec::new(),
+                    });
+                group.keyspaces.push(keyspace);
             }
-            count
-        };
-        let lists = |coordinator: Option<NodeId>| {
-            let second = assignment.second().map(|owners| count(owners, coordinator));
-            (count(&assignment.owners, coordinator), second)
-        };
-        let homes = || assignment.owners.iter().chain(assignment.second().unwrap_or_default()).map(member);
-        let coordinators = homes().filter(|home| home.writes && !home.refuses_writes(partition));
-        let direct = lists(None);
-        let mut forwarded: BTreeSet<Lists> = coordinators.map(|home| lists(Some(home.id))).collect();
-        if forwarded.is_empty() {
-            forwarded.insert(direct);
         }
-        let is_local = bridges.is_some_and(|bridges| homes().any(|home| home.id == bridges.from));
-        *counts.entry(Reach { direct, forwarded, is_local }).or_default() += 1;
+        groups.into_values().collect()
     }
-    counts
+
+    /// The lists of owners that the requests for a partition need.
+    fn lists(&self, partition: PartitionId) -> impl Iterator<Item = &'a [Owner]> + use<'a> {
+        let assignment = &self.table.partitions[usize::from(partition.0)];
+        std::iter::once(&assignment.owners[..]).chain(assignment.second())
+    }
+
+    fn node(&self, at: usize) -> (&'a Member, Replica<'a>) {
+        (&self.map.layout.members[at], self.replicas[at])
+    }
+
+    pub fn homes(&self, partition: PartitionId) -> impl Iterator<Item = &'a Member> + use<'a> {
+        let members = &self.map.layout.members;
+        self.lists(partition).flatten().map(|owner| &members[usize::from(owner.node)])
+    }
+
+    /// Judges the requests that come through the node `from`, while the members that `is_lost` accepts are away too. Without
+    /// `from`, they come through a node that is no owner and has all its links.
+    pub fn outcome(
+        &self,
+        partition: PartitionId,
+        from: Option<NodeId>,
+        is_lost: impl Fn(&Member) -> bool,
+    ) -> Outcome {
+        let keyspace = self.keyspaces[0];
+        let reaches = |near: Option<NodeId>, far: &Member| {
+            !is_lost(far) && near.is_none_or(|near| !self.cuts.contains(&(near, far.id)))
+        };
+        let has_quorum = |near, needed: fn(Quorum) -> u8, can: fn(Replica<'a>, PartitionId) -> bool| {
+            let counts = |at: &usize| {
+                let (member, replica) = self.node(*at);
+                can(replica, partition) && reaches(near, member)
+            };
+            self.lists(partition).all(|owners| {
+                let needed = usize::from(needed(self.map.quorum(keyspace, owners.len())));
+                let found = match keyspace.sloppy {
+                    true => (0..self.replicas.len()).filter(counts).take(needed).count(),
+                    false => owners.iter().map(|owner| usize::from(owner.node)).filter(counts).count(),
+                };
+                found >= needed
+            })
+        };
+        let is_cas = keyspace.conflicts == Conflicts::Cas;
+        // Each write of a `cas` key reads it first.
+        let can_write = |near| {
+            has_quorum(near, |quorum| quorum.w, Replica::writes)
+                && (!is_cas || has_quorum(near, |quorum| quorum.w, Replica::reads))
+        };
+        let owners = self.lists(partition).flatten().map(|owner| self.node(owner.node.into()));
+        let mut coordinators =
+            owners.filter(|(member, replica)| replica.writes(partition) && reaches(from, member)).peekable();
+        // An owner coordinates a write itself, unless it is one of a `cas` key.
+        let is_local = !is_cas && self.homes(partition).any(|home| Some(home.id) == from);
+        let writes = match is_local || coordinators.peek().is_none() {
+            true => can_write(from),
+            false => coordinators.any(|(member, _)| can_write(Some(member.id))),
+        };
+        Outcome { reads: has_quorum(from, |quorum| quorum.r, Replica::reads), writes }
+    }
 }
 
 impl ClusterMap {
-    /// The same as [`ClusterMap::served`], and what is lacking because each node refuses reads of some keys in its `damaged`
-    /// partitions. Nodes don't tell which keys these are, so two replicas with different damage count like two with the same.
+    /// The same as [`ClusterMap::served`], and what is lacking because of damage (see [`Situation::with_damage`]).
     pub fn served_with_damage(
         &self,
-        working: &Working,
-        bridges: Option<&Bridges>,
+        situation: &Situation,
+        from: Option<NodeId>,
         damaged: &BTreeMap<NodeId, Gaps>,
     ) -> Vec<Served> {
-        let mut served = self.served(working, bridges);
+        let mut served = self.served(situation, from);
         if damaged.values().all(Gaps::is_empty) {
             return served;
         }
-        let mut sound = working.clone();
-        for (node, handicaps) in &mut sound {
-            for (keyspace, gap) in damaged.get(node).into_iter().flatten() {
-                Arc::make_mut(handicaps.gaps.entry(*keyspace).or_default())
-                    .unreadable
-                    .extend(&gap.unreadable);
-            }
-        }
-        for (of, worse) in served.iter_mut().zip(self.served(&sound, bridges)) {
+        for (of, worse) in served.iter_mut().zip(self.served(&situation.clone().with_damage(damaged), from)) {
             of.damaged = worse.unreadable - of.unreadable;
         }
         served
     }
 
-    /// What each keyspace can't do now, in the order of the map.
-    pub fn served(&self, working: &Working, bridges: Option<&Bridges>) -> Vec<Served> {
+    /// What each keyspace can't do now for requests that come through the node `from`, in the order of the map.
+    pub fn served(&self, situation: &Situation, from: Option<NodeId>) -> Vec<Served> {
         let mut served = BTreeMap::new();
-        for table in self.layout.owners.to_tables(&self.keyspaces) {
-            // A table may have a thousand keyspaces, but the nodes treat most of them alike.
-            let mut known = BTreeMap::new();
-            for keyspace in table.keyspaces.keys().filter_map(|id| self.keyspace_by_id(*id)) {
-                let replica = |node: NodeId| Replica {
-                    id: node,
-                    reads: working.contains_key(&node),
-                    writes: working.get(&node).is_some_and(|of| !of.is_disk_full),
-                    gap: working.get(&node).and_then(|of| of.gaps.get(&keyspace.id)).map(|gap| &**gap),
-                };
-                let members: Vec<_> = self.layout.members.iter().map(|member| replica(member.id)).collect();
-                let counts = known
-                    .entry((members, keyspace.sloppy))
-                    .or_insert_with_key(|(members, is_sloppy)| counts(&table, members, *is_sloppy, bridges));
-                let mut of =
-                    Served { keyspace: keyspace.name.clone(), unreadable: 0, unwritable: 0, damaged: 0 };
-                let quorum = |list: &Count| self.quorum(keyspace, list.owners);
-                let is_cas = keyspace.conflicts == Conflicts::Cas;
-                let can_read = |(first, second): &Lists| {
-                    std::iter::once(first).chain(second).all(|list| list.read >= quorum(list).r.into())
-                };
-                // Each write of a `cas` key reads it first.
-                let writers = |list: &Count| if is_cas { list.write.min(list.read) } else { list.write };
-                let can_write = |(first, second): &Lists| {
-                    std::iter::once(first).chain(second).all(|list| writers(list) >= quorum(list).w.into())
-                };
-                for (reach, partitions) in counts {
-                    if !can_read(&reach.direct) {
-                        of.unreadable += *partitions;
-                    }
-                    // An owner coordinates a write itself, unless it is one of a `cas` key.
-                    let is_writable = match reach.is_local && !is_cas {
-                        true => can_write(&reach.direct),
-                        false => reach.forwarded.iter().any(can_write),
-                    };
-                    if !is_writable {
-                        of.unwritable += *partitions;
-                    }
-                }
-                served.insert(keyspace.id, of);
+        let tables = self.layout.owners.to_tables(&self.keyspaces);
+        for group in Group::all(self, &tables, situation) {
+            let mut unreadable = 0;
+            let mut unwritable = 0;
+            for partition in self.partitions.all() {
+                let outcome = group.outcome(partition, from, |_| false);
+                unreadable += u32::from(!outcome.reads);
+                unwritable += u32::from(!outcome.writes);
+            }
+            for of in group.keyspaces {
+                served
+                    .insert(of.id, Served { keyspace: of.name.clone(), unreadable, unwritable, damaged: 0 });
             }
         }
         self.keyspaces.iter().filter_map(|keyspace| served.remove(&keyspace.id)).collect()
@@ -282,7 +305,7 @@ mod tests {
         ];
         for (nodes, default, carts) in cases {
             let of_node = |(id, node): (u64, &Option<Handicaps>)| Some((NodeId(id), node.clone()?));
-            let served = map.served(&(1..).zip(nodes).filter_map(of_node).collect(), None);
+            let served = map.served(&Situation::of((1..).zip(nodes).filter_map(of_node).collect()), None);
             let found: Vec<_> = served.iter().map(|of| (of.unreadable, of.unwritable)).collect();
             assert_eq!(found, [default, carts], "{nodes:?}");
         }
@@ -296,7 +319,7 @@ mod tests {
             let gap = |at| Arc::new(Gap { unreadable: [PartitionId(at)].into(), ..Gap::default() });
             let damaged =
                 damaged.iter().map(|(id, at)| (NodeId(*id), [(map.keyspaces[0].id, gap(*at))].into()));
-            let of = &map.served_with_damage(&working, None, &damaged.collect())[0];
+            let of = &map.served_with_damage(&Situation::of(working), None, &damaged.collect())[0];
             (of.unreadable, of.damaged)
         };
         assert_eq!(lacking(3, &[(1, 5), (2, 6)]), (0, 0));
@@ -307,20 +330,19 @@ mod tests {
 
     #[test]
     fn writes_pass_a_bridge_and_reads_do_not() {
-        let working = [1, 2].map(|id| (NodeId(id), Handicaps::default())).into();
-        let bridges = Bridges { from: NodeId(1), links: [(NodeId(2), NodeId(3))].into(), cuts: [].into() };
-        let served = &samples::map(4).served(&working, Some(&bridges))[0];
+        let working = [1, 2, 3].map(|id| (NodeId(id), Handicaps::default())).into();
+        let situation = Situation { working, cuts: [(NodeId(1), NodeId(3))].into() };
+        let served = &samples::map(4).served(&situation, Some(NodeId(1)))[0];
         // Node 2 writes with node 3 in the partitions of 2, 3 and 4. Those of 1, 3 and 4 have no bridge.
         assert_eq!((served.unreadable, served.unwritable), (8, 4));
     }
 
     #[test]
     fn a_forwarded_write_needs_owners_that_reach_each_other() {
-        let cuts = [(NodeId(2), NodeId(3)), (NodeId(3), NodeId(2))].into();
-        let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
         let lacking = |up: u64| {
+            let cuts = [(NodeId(2), NodeId(3)), (NodeId(3), NodeId(2))].into();
             let working = (1..=up).map(|id| (NodeId(id), Handicaps::default())).collect();
-            let served = &samples::map(4).served(&working, Some(&bridges))[0];
+            let served = &samples::map(4).served(&Situation { working, cuts }, Some(NodeId(1)))[0];
             (served.unreadable, served.unwritable)
         };
         assert_eq!(lacking(4), (0, 0));
@@ -333,11 +355,10 @@ mod tests {
         let mut map = samples::map(4);
         map.keyspaces[0].sloppy = true;
         map.keyspaces[0].w = 3;
-        let working = (1..=4).map(|id| (NodeId(id), Handicaps::default())).collect();
         let unwritable = |cuts: &[(u64, u64)]| {
+            let working = (1..=4).map(|id| (NodeId(id), Handicaps::default())).collect();
             let cuts = cuts.iter().map(|(near, far)| (NodeId(*near), NodeId(*far))).collect();
-            let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
-            map.served(&working, Some(&bridges))[0].unwritable
+            map.served(&Situation { working, cuts }, Some(NodeId(1)))[0].unwritable
         };
         assert_eq!(unwritable(&[]), 0);
         // Node 1 forwards the writes of four partitions, and their owners reach only node 1.
@@ -355,7 +376,6 @@ mod tests {
             Handicaps { gaps: [(map.keyspaces[0].id, gap)].into(), ..Handicaps::default() },
         );
         let cuts = [(2, 4), (4, 2), (3, 4), (4, 3)].map(|(near, far)| (NodeId(near), NodeId(far))).into();
-        let bridges = Bridges { from: NodeId(1), links: [].into(), cuts };
-        assert_eq!(map.served(&working, Some(&bridges))[0].unwritable, 0);
+        assert_eq!(map.served(&Situation { working, cuts }, Some(NodeId(1)))[0].unwritable, 0);
     }
 }

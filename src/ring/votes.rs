@@ -4,7 +4,7 @@
 //! maps are decided (`src/replica/refill.rs`), so half of the voters must never abstain at the same time.
 
 use super::layout::ClusterMap;
-use super::served::Working;
+use super::served::{Situation, Working};
 use crate::types::ids::NodeId;
 
 impl ClusterMap {
@@ -48,7 +48,8 @@ impl ClusterMap {
         // A node that leaves hands its last writes on to `w` owners, which is possible where puts are.
         let leaving: Vec<NodeId> =
             change.leaving.keys().copied().filter(|node| working.contains_key(node)).collect();
-        let is_stuck = !change.is_aborted && self.served(working, None).iter().any(|of| of.unwritable > 0);
+        let served = self.served(&Situation::of(working.clone()), None);
+        let is_stuck = !change.is_aborted && served.iter().any(|of| of.unwritable > 0);
         let away: Vec<NodeId> =
             self.owning().into_iter().filter(|node| !working.contains_key(node)).collect();
         (is_stuck && !leaving.is_empty() && !away.is_empty()).then(|| {

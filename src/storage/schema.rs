@@ -123,6 +123,8 @@ pub const META_EVIDENCE: &str = "evidence";
 /// The prefix of the names under which the clock bounds of the other nodes are stored: the greatest that each
 /// has sent. The id of the node follows.
 pub const META_PEER_CLOCKS: &str = "peer-clock/";
+/// The prefix of the names under which the end of the last connection of each other node is stored. Older releases ignore it.
+pub const META_LAST_CONTACTS: &str = "last-contact/";
 /// The name under which the incarnation is stored that this node uses in the names (dots) of its versions.
 pub const META_NAMES: &str = "names";
 /// The name under which the position of the scrub (the search for damaged data) is stored.

@@ -202,7 +202,7 @@ fn meta_names_are_apart() {
         META_REFILL,
         META_PURGED,
     ];
-    let prefixes = [META_DECREE, META_PEERS, META_PROOFS];
+    let prefixes = [META_DECREE, META_PEERS, META_PROOFS, META_LAST_CONTACTS];
     for (i, name) in names.iter().enumerate() {
         assert!(!names[..i].contains(name), "{name} twice");
         assert!(!prefixes.iter().any(|prefix| name.starts_with(prefix)), "{name}");

@@ -377,6 +377,8 @@ pub const HINT_DELAY: Duration = Duration::from_millis(5);
 /// How long the delivery of hints to a node pauses after the node has refused one, and before the delivery
 /// looks for new hints.
 pub const HINT_PAUSE: Duration = Duration::from_secs(1);
+/// If a broken connection has lost a hint, and none has arrived for so long, the link counts as cut. A sound link is back sooner.
+pub const HINTS_STALLED_AFTER: Duration = Duration::from_secs(5);
 /// The most hints that a node reads from its storage at a time to deliver them.
 pub const HINT_PAGE_ITEMS: usize = 1_000;
 /// When a node has read this many bytes of hints from its storage, it sends them before it reads more.

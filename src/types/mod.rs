@@ -23,3 +23,4 @@ pub mod sizes;
 pub mod time;
 pub mod units;
 pub mod value_kind;
+pub mod words;

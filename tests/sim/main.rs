@@ -56,6 +56,7 @@ mod rights;
 mod scenarios;
 mod script;
 mod sites;
+mod stops;
 mod story;
 mod swarm;
 mod too_new;

@@ -64,12 +64,17 @@ impl Operator {
 
     /// Sends a get and a put to each partition, all at once. The hosts take turns.
     pub fn requests(&mut self, cluster: &mut Cluster, hosts: &[usize]) -> Failures {
+        self.requests_in(cluster, KEYSPACE, hosts)
+    }
+
+    pub fn requests_in(&mut self, cluster: &mut Cluster, keyspace: &str, hosts: &[usize]) -> Failures {
+        let keyspace = keyspace.to_owned();
         let partitions = cluster.first_map.partitions;
         let mut keys = Vec::new();
         for partition in partitions.all() {
             let candidates = (self.keys + 1..).map(|number| (number, format!("audit-{number}")));
             let mut inside = candidates
-                .filter(|(_, key)| partitions.of(Position::of(KEYSPACE, key.as_bytes())) == partition);
+                .filter(|(_, key)| partitions.of(Position::of(&keyspace, key.as_bytes())) == partition);
             let (number, key) = inside.next().expect("there is no end of keys");
             self.keys = number;
             keys.push(Bytes::from(key));
@@ -79,9 +84,14 @@ impl Operator {
             let nodes: Vec<_> = names.into_iter().map(|name| (KvClient::new(channel(&name)), name)).collect();
             let mut asked = JoinSet::new();
             for (key, (mut kv, name)) in keys.into_iter().zip(nodes.into_iter().cycle()) {
-                let get =
-                    proto::GetRequest { key: key.clone(), timeout_ms: TIMEOUT_MS, ..Default::default() };
-                let put = proto::PutRequest { key, timeout_ms: TIMEOUT_MS, ..Default::default() };
+                let (keyspace, timeout_ms) = (keyspace.clone(), TIMEOUT_MS);
+                let get = proto::GetRequest {
+                    keyspace: keyspace.clone(),
+                    key: key.clone(),
+                    timeout_ms,
+                    ..Default::default()
+                };
+                let put = proto::PutRequest { keyspace, key, timeout_ms, ..Default::default() };
                 asked.spawn(async move {
                     let mut reader = kv.clone();
                     let (get, put) = tokio::join!(reader.get(get), kv.put(put));
@@ -98,11 +108,15 @@ impl Operator {
         })
     }
 
-    /// Asks a host that serves for its status, and then sends requests through it.
-    pub fn look(&mut self, cluster: &mut Cluster, host: usize) -> Look {
+    pub fn status(&self, cluster: &mut Cluster, host: usize) -> proto::StatusResponse {
         let name = cluster.hosts[host].name.clone();
         let asked = async move { ClusterClient::new(channel(&name)).status(proto::StatusRequest {}).await };
-        let status = self.run(cluster, asked).expect("a node that serves has a status").into_inner();
+        self.run(cluster, asked).expect("a node that serves has a status").into_inner()
+    }
+
+    /// Asks a host that serves for its status, and then sends requests through it.
+    pub fn look(&mut self, cluster: &mut Cluster, host: usize) -> Look {
+        let status = self.status(cluster, host);
         let own = status.keyspaces.iter().find(|of| of.keyspace == KEYSPACE).expect("it can't be dropped");
         let failures = self.requests(cluster, &[host]);
         Look { at_ms: cluster.now_ms(), unreadable: own.unreadable, unwritable: own.unwritable, failures }

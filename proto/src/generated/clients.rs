@@ -2626,12 +2626,25 @@ pub struct StatusResponse {
     #[prost(message, optional, tag = "21")]
     pub histories: ::core::option::Option<HistoriesStatus>,
     /// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
-    /// too few partitions or replicas.
+    /// too few partitions.
     #[prost(string, repeated, tag = "22")]
     pub shape_notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The same as in PlanResponse.
     #[prost(string, tag = "23")]
     pub automatic: ::prost::alloc::string::String,
+    /// The fields below are text for people, and are not set by releases below level 15.
+    /// The node or zone whose loss would make further requests fail, and what to do about it. Empty if there is none.
+    #[prost(string, tag = "24")]
+    pub fatal_loss: ::prost::alloc::string::String,
+    /// What the cluster survives. Empty if there is a fatal loss, or if requests fail already.
+    #[prost(string, tag = "25")]
+    pub survived_loss: ::prost::alloc::string::String,
+    /// Why the answering node must not be stopped now. Empty if waiting would not help.
+    #[prost(string, tag = "26")]
+    pub stop_obstacle: ::prost::alloc::string::String,
+    /// Why requests may fail when the answering node is stopped, although there is no obstacle.
+    #[prost(string, tag = "27")]
+    pub stop_warning: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoriesStatus {

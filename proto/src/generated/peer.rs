@@ -1192,6 +1192,9 @@ pub struct KeptFor {
     pub refusal: ::prost::alloc::string::String,
     #[prost(uint64, tag = "11")]
     pub only_copies: u64,
+    /// Whether the connection keeps breaking before one of these hints has arrived. Not set by releases below level 15.
+    #[prost(bool, tag = "12")]
+    pub stalled: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PullMapRequest {

@@ -21,6 +21,7 @@ use crate::proto::{self, cluster_server::Cluster};
 use crate::report::top;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
+use crate::ring::losses::{Stop, Survival};
 use crate::ring::served::Served;
 use crate::ring::sites::Site;
 use crate::security::login::{Caller, Need};
@@ -166,7 +167,21 @@ pub async fn status_of(
         Some(_) => plan::change(&map, &node.observed(by, &map).await),
         None => None,
     };
+    let (fatal_loss, survived_loss) = match view.survival {
+        Survival::Fragile(text) => (text, String::new()),
+        Survival::Survives(text) => (String::new(), text),
+        Survival::Failing => Default::default(),
+    };
+    let (stop_obstacle, stop_warning) = match view.stop {
+        Stop::Harmful(text) => (text, String::new()),
+        Stop::Warning(text) => (String::new(), text),
+        Stop::Safe => Default::default(),
+    };
     proto::StatusResponse {
+        fatal_loss,
+        survived_loss,
+        stop_obstacle,
+        stop_warning,
         cluster_id: view.cluster_id,
         layout_version: view.layout_version,
         map_version: view.map_version,

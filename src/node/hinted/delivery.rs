@@ -179,6 +179,9 @@ impl Runner {
         {
             self.hints.book().delivered(now, self.target);
         }
+        if let Event::Answered(_, answer) = event {
+            self.hints.book().answered(now, self.target, answer);
+        }
         let mut effects = Vec::new();
         self.machine.step(now, event, &mut effects);
         for effect in effects {

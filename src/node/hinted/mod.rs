@@ -309,6 +309,7 @@ impl Hints {
                 per_second,
                 refused: missed.map_or(0, |missed| missed.hints),
                 refusal: missed.map(|missed| missed.why.to_string()).unwrap_or_default(),
+                is_stalled: account.is_stalled(now),
             });
         }
         kept

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::last_contact;
 use super::links::{Links, Me};
 use crate::antientropy::proofs::Proofs;
 use crate::node::host::env::Clock;
@@ -245,6 +246,7 @@ impl Handshakes {
     /// Notes that another node has begun to use its stream.
     pub fn called_by(&self, node: NodeId) {
         self.links.set_caller(node, true);
+        last_contact::note(&self.committer, node, None);
     }
 
     /// Notes that a stream of an accepted process has ended.
@@ -255,6 +257,7 @@ impl Handshakes {
             if known.streams == 0 {
                 self.links.set_caller(node, false);
                 self.keep_durable_clock(node);
+                last_contact::note(&self.committer, node, Some(self.clock.wall()));
             }
         }
     }

@@ -23,6 +23,7 @@ pub mod ask;
 pub mod consents;
 pub mod contacts;
 pub mod hello;
+pub mod last_contact;
 pub mod links;
 pub mod refusals;
 pub mod rekey;

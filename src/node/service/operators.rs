@@ -27,9 +27,11 @@ use crate::net::transport::BoxFuture;
 use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
 use crate::node::host::tasks::spawn_boxed;
+use crate::node::peers::last_contact;
 use crate::node::peers::links::Contact;
 use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
+use crate::ring::losses::Losses;
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
 use crate::ring::served::Working;
 use crate::ring::transition::staging::{ClusterEdit, EditError};
@@ -250,19 +252,33 @@ impl ClusterHandler for NodeService {
                 self.standing.sites.exchange()
             );
             let working = self.working(&map, &standing);
-            let served = standing.served(&map, &working, self.me());
+            let situation = standing.situation(working.clone(), self.me(), &hints);
+            let damaged = standing.damaged(&map);
+            let served = map.served_with_damage(&situation, Some(self.me()), &damaged);
+            let losses = Losses { map: &map, situation: &situation.with_damage(&damaged) };
+            let stop = losses.stop(self.me(), &standing.out_of_reach(self.me()));
+            let survival = losses.survival();
             let named = |(id, size)| Some((map.keyspace_by_id(id)?.name.clone(), size));
             let sizes = standing.sizes(&map).into_iter().filter_map(named).collect();
             let now = self.coordinator.clock.wall();
             let security_notes = posture::notes(&standing.postures(&map), now);
-            let mut shape_notes = standing.link_notes(&map);
+            let mut shape_notes = standing.link_notes(&map, &hints);
             shape_notes.extend(map.voter_warning());
             shape_notes.extend(map.partition_warning());
-            shape_notes.extend(map.replicas_warning());
+            let lost = last_contact::of(&self.coordinator.committer, self.down(&map)).await;
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
                 view.proved = oldest_of(&map, &standing.proved, member.id);
+                if let Some(lost) = lost.get(&member.id) {
+                    view.state_for = view.state_for.max(Duration::from_millis(now.0.saturating_sub(lost.0)));
+                }
                 if let Some(standing) = standing.nodes.remove(&member.id) {
+                    if view.problem.is_empty() && view.state == "down" {
+                        let address = &member.address;
+                        view.problem = format!(
+                            "answers over TCP, but gossip does not hear it. If this lasts, open UDP in both directions at {address}"
+                        );
+                    }
                     view.refill = standing.refill;
                     view.damage = standing.damage;
                     view.tombstones = standing.tombstones;
@@ -313,6 +329,8 @@ impl ClusterHandler for NodeService {
                 now,
                 security_notes,
                 shape_notes,
+                survival,
+                stop,
                 release_level: map.level.0,
                 upgrade: self.upgrade_text(&map),
             }

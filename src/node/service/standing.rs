@@ -1,6 +1,6 @@
 //! Finds out how well the replicas agree, and which problems the nodes have, for `status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::antientropy::proofs::{ALONE, UNPROVED, add};
+use crate::api::HintsView;
 use crate::node::antientropy::schedule::Repairs;
 use crate::node::cluster::backups::LastBackups;
 use crate::node::cluster::maps::Maps;
@@ -20,7 +21,7 @@ use crate::replica::sample::Sample;
 use crate::ring::automatic::absence::Absences;
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{homes, with_same_homes};
-use crate::ring::served::{Bridges, Gap, Gaps, Handicaps, Served, Working};
+use crate::ring::served::{Gap, Gaps, Handicaps, Situation, Working};
 use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::security::posture::{Posture, Report};
@@ -88,48 +89,57 @@ impl ClusterStanding {
         sizes::of_cluster(complete.map(|standing| &standing.holdings), map.partitions.count())
     }
 
-    /// What each keyspace can't do for requests that come through the node `from`.
-    pub fn served(&self, map: &ClusterMap, working: &Working, from: NodeId) -> Vec<Served> {
+    /// The partitions in which each node refuses reads of some keys.
+    pub fn damaged(&self, map: &ClusterMap) -> BTreeMap<NodeId, Gaps> {
         let damaged = |standing: &Standing| match &standing.damage {
             // The engine does not know which keys it can't read.
             Some(damage) if damage.unreadable => nothing_readable(map),
             _ => standing.damaged.clone(),
         };
-        let damaged = self.nodes.iter().map(|(node, standing)| (*node, damaged(standing))).collect();
-        map.served_with_damage(working, Some(&self.bridges(from)), &damaged)
+        self.nodes.iter().map(|(node, standing)| (*node, damaged(standing))).collect()
     }
 
-    /// The links of other nodes to members that `from` can't reach, and the links that are missing between those that it can.
-    fn bridges(&self, from: NodeId) -> Bridges {
-        let is_cut = |far| {
-            !self.nodes.contains_key(far)
-                && self.nodes.get(&from).is_some_and(|own| !own.linked.contains(far))
-        };
-        let links =
-            self.nodes.iter().flat_map(|(near, standing)| standing.linked.iter().map(move |far| (near, far)));
-        // An older release names no links, so it is assumed to have all of them.
-        let others =
-            self.nodes.iter().filter(|(node, standing)| **node != from && !standing.linked.is_empty());
-        let cuts = others.flat_map(|(near, standing)| {
-            let lacking = self.nodes.keys().filter(move |far| *far != near && !standing.linked.contains(far));
-            lacking.map(move |far| (*near, *far))
-        });
-        Bridges {
-            from,
-            cuts: cuts.collect(),
-            links: links.filter(|(_, far)| is_cut(*far)).map(|(near, far)| (*near, *far)).collect(),
+    /// The members that other nodes reach, and that could not be asked because `asker` has no link to them.
+    pub fn out_of_reach(&self, asker: NodeId) -> Vec<NodeId> {
+        let linked: BTreeSet<NodeId> =
+            self.nodes.values().flat_map(|standing| standing.linked.clone()).collect();
+        let is_cut = |far: &NodeId| self.nodes.get(&asker).is_some_and(|own| !own.linked.contains(far));
+        linked.into_iter().filter(|far| !self.nodes.contains_key(far) && is_cut(far)).collect()
+    }
+
+    /// A link whose hints don't arrive counts as cut, because it would not carry such writes either.
+    pub fn situation(&self, mut working: Working, asker: NodeId, hints: &HintsView) -> Situation {
+        working.extend(self.out_of_reach(asker).into_iter().map(|node| (node, Handicaps::default())));
+        let mut cuts: BTreeSet<_> = stalled(hints).filter(|(_, far)| working.contains_key(far)).collect();
+        for (near, standing) in &self.nodes {
+            // An older release names no links, so it is assumed to have all of them.
+            let names_links = !standing.linked.is_empty() || !standing.unreached.is_empty();
+            let has_answered = |far: &NodeId| *near == asker && self.nodes.contains_key(far);
+            let lacks = |far: &&NodeId| *far != near && !standing.linked.contains(far) && !has_answered(far);
+            if names_links {
+                cuts.extend(working.keys().filter(lacks).map(|far| (*near, *far)));
+            }
         }
+        Situation { working, cuts }
     }
 
-    /// One line for each node that can't connect to others which run. Requests through it can fail, although all nodes are ready.
-    pub fn link_notes(&self, map: &ClusterMap) -> Vec<String> {
+    /// One line for each node that can't connect to others which run, or can't deliver its hints to them. Requests through it can
+    /// fail, although all nodes are ready.
+    pub fn link_notes(&self, map: &ClusterMap, hints: &HintsView) -> Vec<String> {
         let note = |(node, standing): (&NodeId, &Standing)| {
             let running = standing.unreached.iter().filter(|other| self.nodes.contains_key(other));
             let names: Vec<String> = running.map(|other| map.name_of(*other)).collect();
             let name = map.name_of(*node);
             (!names.is_empty()).then(|| format!("{name} has no link to {}: see its log", names.join(", ")))
         };
-        self.nodes.iter().filter_map(note).collect()
+        let stall = |(near, far): (NodeId, NodeId)| {
+            let (near, far) = (map.name_of(near), map.name_of(far));
+            format!(
+                "the link from {near} to {far} breaks whenever it carries hints: check the MTU of the network"
+            )
+        };
+        let stalls = stalled(hints).filter(|(_, far)| self.nodes.contains_key(far)).map(stall);
+        self.nodes.iter().filter_map(note).chain(stalls).collect()
     }
 
     /// What the nodes that have answered can't do. A node that is not admitted yet does not answer.
@@ -146,6 +156,11 @@ impl ClusterStanding {
         };
         self.nodes.iter().map(|(node, standing)| (*node, handicaps(standing))).collect()
     }
+}
+
+/// The holder and the target of all hints that don't arrive.
+fn stalled(hints: &HintsView) -> impl Iterator<Item = (NodeId, NodeId)> {
+    hints.logs.iter().filter(|log| log.kept.is_stalled).map(|log| (log.holder, log.kept.target))
 }
 
 /// The worst that can be true of a node that lacks data, and does not say in which partitions.

@@ -26,6 +26,7 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
         ("failures", failures::lines(status)),
         ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
         ("map_problem", line(&status.map_problem)),
+        ("fatal_loss", line(&printable(&status.fatal_loss))),
         ("shape", status.shape_notes.iter().map(|note| printable(note) + "\n").collect()),
         ("upgrade", level_line(status) + &line(&status.upgrade)),
         ("restores", status.restoring.iter().map(|name| closed_line(status, name)).collect()),

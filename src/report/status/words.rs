@@ -1,6 +1,7 @@
 //! Phrases that the status shares with other commands.
 
 use crate::proto;
+pub use crate::types::words::some_of;
 
 /// Writes a number with the words that belong to it: `one` if it is 1, and otherwise `many`.
 pub fn count(number: u64, one: &str, many: &str) -> String {
@@ -32,14 +33,6 @@ pub fn only_copies_words(holder: &str, hints: u64) -> String {
         "hints that may be the only copies of sloppy writes",
     );
     format!("{holder} keeps {hints}")
-}
-
-/// The first three of these names, and the number of the others.
-pub fn some_of(mut names: Vec<String>) -> String {
-    let others = names.len().saturating_sub(3);
-    names.truncate(3);
-    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-    names.join(", ") + &more
 }
 
 /// Writes a time for people, such as `3 min`.

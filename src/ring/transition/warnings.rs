@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::ring::layout::{ClusterMap, DEFAULT_KEYSPACE};
+use crate::ring::layout::ClusterMap;
 use crate::ring::transition::quorum::Quorum;
 use crate::types::ids::{KeyspaceId, NodeId};
 use crate::types::limits::REPLICAS_PER_NODE_MIN;
@@ -52,18 +52,6 @@ impl ClusterMap {
         })
     }
 
-    /// Warns if a cluster has grown from one node, and still keeps the single replica that it began with.
-    pub fn replicas_warning(&self) -> Option<String> {
-        let nodes = self.layout.members.len();
-        let is_single = self.keyspace(DEFAULT_KEYSPACE).is_some_and(|keyspace| keyspace.n == 1);
-        (is_single && nodes >= USUAL_N && self.plans.change.is_none()).then(|| {
-            format!(
-                "the cluster has {nodes} nodes, but the keyspace {DEFAULT_KEYSPACE} has one replica, so a lost disk loses data. Run \
-                 `quoral cluster replicas {DEFAULT_KEYSPACE} {USUAL_N}`, also for other such keyspaces, and commit the plan"
-            )
-        })
-    }
-
     /// Warns of each keyspace that gets several replicas, and for which all of them must answer a request. Then one node
     /// that is down makes requests fail.
     pub fn quorum_warnings(&self) -> Vec<String> {
@@ -109,13 +97,6 @@ mod tests {
     #[test]
     fn sixteen_partitions_are_too_few_for_seven_nodes() {
         assert_eq!([6, 7].map(|nodes| map(nodes).partition_warning().is_some()), [false, true]);
-    }
-
-    #[test]
-    fn a_cluster_that_has_grown_from_one_node_is_told_to_raise_n() {
-        let grown_to = |nodes| ClusterMap { keyspaces: map(1).keyspaces, ..map(nodes) }.replicas_warning();
-        assert_eq!([grown_to(1), grown_to(2), map(3).replicas_warning()], [None, None, None]);
-        assert!(grown_to(3).expect("a warning").contains("quoral cluster replicas default 3"));
     }
 
     #[test]

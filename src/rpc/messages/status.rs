@@ -90,6 +90,7 @@ impl PeerRequest for AskHints {
             per_second: kept.per_second,
             refused: kept.refused,
             refusal: kept.refusal,
+            stalled: kept.is_stalled,
         };
         let report = answer.report.map(|Report { map, newest, gone_below }| proto::FallbackReport {
             map_version: map.0,
@@ -115,6 +116,7 @@ impl PeerRequest for AskHints {
                 per_second: kept.per_second,
                 refused: kept.refused,
                 refusal: kept.refusal,
+                is_stalled: kept.stalled,
             })
         };
         let report = kept.report.map(|proto::FallbackReport { map_version, newest, gone_below }| Report {

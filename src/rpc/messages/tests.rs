@@ -295,6 +295,7 @@ fn requests_for_operators_arrive() {
         per_second: 7,
         refused: 8,
         refusal: "full".into(),
+        is_stalled: true,
     };
     let without_request = |asked| match asked {
         Asked::Hints(reply) => Some((AskHints, reply)),

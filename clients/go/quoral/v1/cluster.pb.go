@@ -2570,10 +2570,19 @@ type StatusResponse struct {
 	// Not set by releases below level 14.
 	Histories *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
 	// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
-	// too few partitions or replicas.
+	// too few partitions.
 	ShapeNotes []string `protobuf:"bytes,22,rep,name=shape_notes,json=shapeNotes,proto3" json:"shape_notes,omitempty"`
 	// The same as in PlanResponse.
-	Automatic     string `protobuf:"bytes,23,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	Automatic string `protobuf:"bytes,23,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	// The fields below are text for people, and are not set by releases below level 15.
+	// The node or zone whose loss would make further requests fail, and what to do about it. Empty if there is none.
+	FatalLoss string `protobuf:"bytes,24,opt,name=fatal_loss,json=fatalLoss,proto3" json:"fatal_loss,omitempty"`
+	// What the cluster survives. Empty if there is a fatal loss, or if requests fail already.
+	SurvivedLoss string `protobuf:"bytes,25,opt,name=survived_loss,json=survivedLoss,proto3" json:"survived_loss,omitempty"`
+	// Why the answering node must not be stopped now. Empty if waiting would not help.
+	StopObstacle string `protobuf:"bytes,26,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
+	// Why requests may fail when the answering node is stopped, although there is no obstacle.
+	StopWarning   string `protobuf:"bytes,27,opt,name=stop_warning,json=stopWarning,proto3" json:"stop_warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2765,6 +2774,34 @@ func (x *StatusResponse) GetShapeNotes() []string {
 func (x *StatusResponse) GetAutomatic() string {
 	if x != nil {
 		return x.Automatic
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetFatalLoss() string {
+	if x != nil {
+		return x.FatalLoss
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetSurvivedLoss() string {
+	if x != nil {
+		return x.SurvivedLoss
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetStopObstacle() string {
+	if x != nil {
+		return x.StopObstacle
+	}
+	return ""
+}
+
+func (x *StatusResponse) GetStopWarning() string {
+	if x != nil {
+		return x.StopWarning
 	}
 	return ""
 }
@@ -6005,7 +6042,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"unwritable\x18\x03 \x01(\rR\n" +
 	"unwritable\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\rR\adamaged\x12+\n" +
-	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\xfc\x06\n" +
+	"\x04size\x18\x05 \x01(\v2\x17.quoral.v1.KeyspaceSizeR\x04size\"\x88\b\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12%\n" +
@@ -6037,7 +6074,12 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\thistories\x18\x15 \x01(\v2\x1a.quoral.v1.HistoriesStatusR\thistories\x12\x1f\n" +
 	"\vshape_notes\x18\x16 \x03(\tR\n" +
 	"shapeNotes\x12\x1c\n" +
-	"\tautomatic\x18\x17 \x01(\tR\tautomatic\"\xdb\x01\n" +
+	"\tautomatic\x18\x17 \x01(\tR\tautomatic\x12\x1d\n" +
+	"\n" +
+	"fatal_loss\x18\x18 \x01(\tR\tfatalLoss\x12#\n" +
+	"\rsurvived_loss\x18\x19 \x01(\tR\fsurvivedLoss\x12#\n" +
+	"\rstop_obstacle\x18\x1a \x01(\tR\fstopObstacle\x12!\n" +
+	"\fstop_warning\x18\x1b \x01(\tR\vstopWarning\"\xdb\x01\n" +
 	"\x0fHistoriesStatus\x12\x1b\n" +
 	"\twindow_ms\x18\x01 \x01(\x04R\bwindowMs\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x124\n" +

@@ -416,7 +416,7 @@ class KeyspaceService(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., unreadable: _Optional[int] = ..., unwritable: _Optional[int] = ..., damaged: _Optional[int] = ..., size: _Optional[_Union[KeyspaceSize, _Mapping]] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites", "histories", "shape_notes", "automatic")
+    __slots__ = ("cluster_id", "layout_version", "map_version", "partitions", "nodes", "answered_by", "proved_ms", "now_ms", "release_level", "upgrade", "keyspaces", "change", "staged", "map_problem", "security_notes", "routing_only", "backups", "restoring", "unbuilt_indexes", "sites", "histories", "shape_notes", "automatic", "fatal_loss", "survived_loss", "stop_obstacle", "stop_warning")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -440,6 +440,10 @@ class StatusResponse(_message.Message):
     HISTORIES_FIELD_NUMBER: _ClassVar[int]
     SHAPE_NOTES_FIELD_NUMBER: _ClassVar[int]
     AUTOMATIC_FIELD_NUMBER: _ClassVar[int]
+    FATAL_LOSS_FIELD_NUMBER: _ClassVar[int]
+    SURVIVED_LOSS_FIELD_NUMBER: _ClassVar[int]
+    STOP_OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    STOP_WARNING_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     layout_version: int
     map_version: int
@@ -463,7 +467,11 @@ class StatusResponse(_message.Message):
     histories: HistoriesStatus
     shape_notes: _containers.RepeatedScalarFieldContainer[str]
     automatic: str
-    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ..., shape_notes: _Optional[_Iterable[str]] = ..., automatic: _Optional[str] = ...) -> None: ...
+    fatal_loss: str
+    survived_loss: str
+    stop_obstacle: str
+    stop_warning: str
+    def __init__(self, cluster_id: _Optional[str] = ..., layout_version: _Optional[int] = ..., map_version: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., answered_by: _Optional[str] = ..., proved_ms: _Optional[_Iterable[int]] = ..., now_ms: _Optional[int] = ..., release_level: _Optional[int] = ..., upgrade: _Optional[str] = ..., keyspaces: _Optional[_Iterable[_Union[KeyspaceService, _Mapping]]] = ..., change: _Optional[_Union[NodesChange, _Mapping]] = ..., staged: _Optional[int] = ..., map_problem: _Optional[str] = ..., security_notes: _Optional[_Iterable[str]] = ..., routing_only: bool = ..., backups: _Optional[_Iterable[_Union[LastBackup, _Mapping]]] = ..., restoring: _Optional[_Iterable[str]] = ..., unbuilt_indexes: _Optional[_Iterable[_Union[UnbuiltIndex, _Mapping]]] = ..., sites: _Optional[_Iterable[_Union[SiteStatus, _Mapping]]] = ..., histories: _Optional[_Union[HistoriesStatus, _Mapping]] = ..., shape_notes: _Optional[_Iterable[str]] = ..., automatic: _Optional[str] = ..., fatal_loss: _Optional[str] = ..., survived_loss: _Optional[str] = ..., stop_obstacle: _Optional[str] = ..., stop_warning: _Optional[str] = ...) -> None: ...
 
 class HistoriesStatus(_message.Message):
     __slots__ = ("window_ms", "bytes", "histories", "restoring", "failed_restores")
