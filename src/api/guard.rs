@@ -543,7 +543,7 @@ impl Guard {
             return Err(self.deny(caller, event(who, caller, "top"), "`monitor`"));
         }
         let mut view = top.0.clone();
-        view.report.hide_keys(|key| {
+        view.hide_keys(|key| {
             who.may(Need::Read(Target { keyspace: Some(key.keyspace), partition_key: &key.partition_key }))
         });
         Ok(view)

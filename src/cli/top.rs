@@ -1,4 +1,4 @@
-//! `top`: shows the busiest keyspaces and keys of the cluster, and what its slowest requests have waited for.
+//! `top`: shows the busiest and the largest keys of the cluster, and what its slowest requests have waited for.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
 use super::client::{Client, Cluster};
-use super::columns::{WIDTH, table, wrap};
+use super::columns::{WIDTH, show_size, table, wrap};
 use super::global::Global;
 use super::output::{self, CliError, CliResult, Exit, Op};
-use crate::proto::{NodeWait, RequestRate, SlowRequest, TopRequest, TopResponse};
+use crate::proto::{LargeKey, NodeWait, RequestRate, SlowRequest, TopRequest, TopResponse};
 use crate::report::top::to_json;
 use crate::telemetry::top::report::OK;
 use crate::text::escape::{escape, printable};
@@ -21,7 +21,7 @@ const EVERY: Duration = Duration::from_secs(2);
 /// The text leaves out the middle of a longer key, because keys often differ only at one end.
 const KEY_CHARS: usize = 40;
 
-/// Show the busiest keys, and what the slowest requests have waited for.
+/// Show the busiest and largest keys, and the slowest requests.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   quoral top
@@ -76,6 +76,8 @@ impl TopArgs {
         top.keyspaces.truncate(self.limit);
         top.keys.truncate(self.limit);
         top.slowest.truncate(self.limit);
+        top.largest_keys.truncate(self.limit);
+        top.largest_values.truncate(self.limit);
         Ok(top)
     }
 }
@@ -87,6 +89,13 @@ fn to_text(top: &TopResponse) -> String {
         if !rows.is_empty() {
             let rows: Vec<_> = rows.iter().map(rate_cells).collect();
             parts.push(format!("Busiest {what} of the last minute\n{}", table(head, &rows)));
+        }
+    }
+    let head = ["SIZE", "ROWS", "KEYSPACE", "KEY"];
+    for (what, rows) in [("partition keys", &top.largest_keys), ("values", &top.largest_values)] {
+        if !rows.is_empty() {
+            let rows: Vec<_> = rows.iter().map(size_cells).collect();
+            parts.push(format!("Largest {what}\n{}", table(&head, &rows)));
         }
     }
     parts.push(match top.slowest.iter().map(slow_text).collect::<String>() {
@@ -106,6 +115,11 @@ fn rate_cells(row: &RequestRate) -> Vec<String> {
         |rate: f64| if rate > 0.0 && rate < 10.0 { format!("{rate:.2}") } else { format!("{rate:.0}") };
     let key = key_text(&row.key, row.key_hidden);
     vec![rate(row.reads_per_second), rate(row.writes_per_second), row.keyspace.clone(), key]
+}
+
+fn size_cells(row: &LargeKey) -> Vec<String> {
+    let key = [key_text(&row.key, row.key_hidden), key_text(&row.sort, false)].join(" ");
+    vec![show_size(row.bytes), row.rows.to_string(), row.keyspace.clone(), key.trim_end().to_owned()]
 }
 
 fn key_text(key: &[u8], is_hidden: bool) -> String {

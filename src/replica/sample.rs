@@ -28,6 +28,8 @@ const DIGITS: usize = 3;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Sample {
     pub size: KeyspaceSize,
+    /// The bytes of each row.
+    pub row_bytes: Vec<u64>,
     /// Whether a live row has a TTL, so that the shares change without any write.
     pub expires: bool,
     /// Set if the keyspace is a DynamoDB table that has secondary indexes.
@@ -51,6 +53,14 @@ impl Sample {
         }
     }
 
+    /// The mean bytes of a row, without the largest sixteenth. So it does not jump when a sample happens to find a rare large value.
+    pub fn typical_bytes(&self) -> u64 {
+        let mut sizes = self.row_bytes.clone();
+        sizes.sort_unstable();
+        sizes.truncate(sizes.len() - sizes.len() / 16);
+        sizes.iter().sum::<u64>().checked_div(sizes.len() as u64).unwrap_or(0)
+    }
+
     /// The sizes of the indexes in a table of this size.
     pub fn indexes_in(&self, table: KeyspaceSize) -> BTreeMap<String, KeyspaceSize> {
         let scaled = |size: &KeyspaceSize| size.scaled(self.size.live_rows, table.live_rows);
@@ -61,6 +71,7 @@ impl Sample {
         let Ok(stored) = stored::decode(key, value) else { return };
         let values = stored.record.values(now);
         let bytes = (key.len() + value.len()) as u64;
+        self.row_bytes.push(bytes);
         self.expires |= values.iter().any(|live| live.expires_at.is_some());
         if values.is_empty() {
             self.size.dead_rows += 1;

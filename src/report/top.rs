@@ -7,13 +7,14 @@ use serde_json::{Value, json};
 use crate::api::top::TopView;
 use crate::proto;
 use crate::ring::layout::ClusterMap;
+use crate::telemetry::top::largest::Large;
 use crate::telemetry::top::report::{Busy, SlowRequest};
 use crate::telemetry::top::timeline::{Stage, Wait};
 use crate::types::ids::KeyspaceId;
 
 /// Gives the nodes and keyspaces of a view their names.
 pub fn response(view: TopView) -> proto::TopResponse {
-    let TopView { report, missing, map } = view;
+    let TopView { report, largest, missing, map } = view;
     let busy = |Busy { subject, reads, writes }| proto::RequestRate {
         keyspace: keyspace_name(&map, subject.keyspace),
         key: subject.partition_key.into(),
@@ -21,12 +22,22 @@ pub fn response(view: TopView) -> proto::TopResponse {
         reads_per_second: reads,
         writes_per_second: writes,
     };
+    let large = |Large { subject, rows, bytes }| proto::LargeKey {
+        keyspace: keyspace_name(&map, subject.keyspace),
+        key: subject.partition_key.into(),
+        sort: subject.sort_key.into(),
+        key_hidden: subject.is_hidden,
+        rows,
+        bytes,
+    };
     let missing_node = |(node, problem)| proto::MissingNode { node: map.name_of(node), problem };
     proto::TopResponse {
         keyspaces: report.keyspaces.into_iter().map(busy).collect(),
         keys: report.keys.into_iter().map(busy).collect(),
         slowest: report.slowest.into_iter().map(|request| slow(&map, request)).collect(),
         missing: missing.into_iter().map(missing_node).collect(),
+        largest_keys: largest.partition_keys.into_iter().map(large).collect(),
+        largest_values: largest.rows.into_iter().map(large).collect(),
     }
 }
 
@@ -98,11 +109,17 @@ pub fn to_json(top: &proto::TopResponse) -> Value {
         });
         with_key(object, &row.key, &row.sort, row.key_hidden)
     };
+    let large = |row: &proto::LargeKey| {
+        let object = json!({"keyspace": row.keyspace, "rows": row.rows, "bytes": row.bytes});
+        with_key(object, &row.key, &row.sort, row.key_hidden)
+    };
     let missing = |row: &proto::MissingNode| json!({"node": row.node, "problem": row.problem});
     json!({
         "keyspaces": Value::from_iter(top.keyspaces.iter().map(keyspace)),
         "keys": Value::from_iter(top.keys.iter().map(key)),
         "slowest": Value::from_iter(top.slowest.iter().map(slow)),
+        "largest_keys": Value::from_iter(top.largest_keys.iter().map(large)),
+        "largest_values": Value::from_iter(top.largest_values.iter().map(large)),
         "missing": Value::from_iter(top.missing.iter().map(missing)),
     })
 }

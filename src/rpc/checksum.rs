@@ -98,6 +98,7 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
                 | operation::Kind::Proofs(_)
                 | operation::Kind::Disk(_)
                 | operation::Kind::Top(_)
+                | operation::Kind::Largest(_)
                 | operation::Kind::History(_)
                 | operation::Kind::Workers(_),
             ) => {}

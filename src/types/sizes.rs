@@ -32,6 +32,13 @@ impl KeyspaceSize {
         }
     }
 
+    /// The same rows with so many bytes, of which the dead rows keep their share.
+    #[must_use]
+    pub fn with_bytes(self, bytes: u64) -> KeyspaceSize {
+        let dead_bytes = self.scaled(self.bytes(), bytes).dead_bytes.min(bytes);
+        KeyspaceSize { live_bytes: bytes - dead_bytes, dead_bytes, ..self }
+    }
+
     /// The size of a `whole` of which this is a `part`.
     #[must_use]
     pub fn scaled(self, part: u64, whole: u64) -> KeyspaceSize {

@@ -152,7 +152,14 @@ fn operation(operation: proto::Operation) {
         Some(Asked::PurgeDead(dead, _)) => again!(PurgeDead, dead),
         Some(Asked::RunRepair(run, _)) => again!(RunRepair, run),
         Some(Asked::Workers(ask, _)) => again!(Workers, ask),
-        Some(Asked::Hints(_) | Asked::Standing(_) | Asked::Disk(_) | Asked::Top(_) | Asked::Ping(_))
+        Some(
+            Asked::Hints(_)
+            | Asked::Standing(_)
+            | Asked::Disk(_)
+            | Asked::Top(_)
+            | Asked::Largest(_)
+            | Asked::Ping(_),
+        )
         | None => {}
     }
 }

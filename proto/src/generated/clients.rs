@@ -3152,7 +3152,7 @@ pub struct RepairResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopRequest {}
-/// Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
+/// Each list but `missing` has at most 20 rows, the greatest first. Nodes are given by their names.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {
     /// The busiest keyspaces and partition keys of the last minute. Under load the rates are estimates.
@@ -3166,6 +3166,29 @@ pub struct TopResponse {
     /// The requests that clients have sent to these nodes are not in the lists.
     #[prost(message, repeated, tag = "4")]
     pub missing: ::prost::alloc::vec::Vec<MissingNode>,
+    /// The largest partition keys with all their rows, and the largest single rows. Not set by releases below level 15.
+    #[prost(message, repeated, tag = "5")]
+    pub largest_keys: ::prost::alloc::vec::Vec<LargeKey>,
+    #[prost(message, repeated, tag = "6")]
+    pub largest_values: ::prost::alloc::vec::Vec<LargeKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LargeKey {
+    #[prost(string, tag = "1")]
+    pub keyspace: ::prost::alloc::string::String,
+    /// Both are empty if the caller may not read the key. `sort` is empty for a whole partition key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub sort: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "4")]
+    pub key_hidden: bool,
+    /// Deleted and expired rows count until they are purged.
+    #[prost(uint64, tag = "5")]
+    pub rows: u64,
+    /// The bytes of keys and records on one replica, before compression.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequestRate {

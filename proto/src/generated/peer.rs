@@ -170,7 +170,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 94, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 94, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 61, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -277,6 +277,9 @@ pub mod operation {
         /// Asks for the answering node's busiest keys and slowest requests.
         #[prost(bool, tag = "60")]
         Top(bool),
+        /// From level 15 on. Asks for the answering node's largest keys. The answer is a `top`.
+        #[prost(bool, tag = "61")]
+        Largest(bool),
         /// Asks for the requests that the answering node has finished, from this slot of time on (see src/telemetry/history.rs).
         #[prost(uint64, tag = "70")]
         History(u64),

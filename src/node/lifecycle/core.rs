@@ -274,6 +274,7 @@ impl Core {
             metrics: self.metrics.clone(),
             mode: self.env.commit,
             holdings: watch::Sender::default(),
+            largest: watch::Sender::default(),
             samples: watch::Sender::default(),
         }
     }

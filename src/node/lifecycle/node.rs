@@ -243,6 +243,7 @@ impl Node {
             sites,
             history: Default::default(),
             holdings: census.holdings.subscribe(),
+            largest: census.largest.subscribe(),
             samples: census.samples.subscribe(),
             gathered_sizes: Default::default(),
             absences: Default::default(),

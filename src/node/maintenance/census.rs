@@ -2,11 +2,12 @@
 //!
 //! The Merkle trees count the records of each region. A sample gives the share of dead ones and the size of a row
 //! (`src/replica/sample.rs`). It is spread over the regions by their counts, so a huge partition key gets its weight.
+//! The survey (`src/replica/survey.rs`) takes longer, but finds the true bytes and the largest keys.
 //!
 //! Invariants:
-//! 1. A round takes less than twice [`SAMPLE_ROWS`] rows, whatever the number and the size of the keyspaces. The oldest sample is
-//!    renewed first.
-//! 2. An empty keyspace is never read. Any other is read once an hour while its rows neither change nor expire.
+//! 1. A round samples less than twice [`SAMPLE_ROWS`] rows, and surveys about [`SURVEY_IDLE_BYTES`] at most, whatever the number and
+//!    the size of the keyspaces. The oldest sample is renewed first.
+//! 2. An empty keyspace is never read. Any other is sampled once an hour while its rows neither change nor expire.
 //!
 //! Caveats:
 //! - The counts are too low while trees are rebuilt after a crash.
@@ -20,18 +21,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::antientropy::forest::Forest;
-use crate::antientropy::tree::{REGION_BITS, Region};
+use crate::antientropy::tree::{REGION_BITS, Region, Sum, TreeNode};
 use crate::dynamodb::table::Table;
 use crate::node::admission::Admission;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::store::Committer;
 use crate::replica::sample::Sample;
+use crate::replica::survey::{Outline, Survey};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{is_home, with_same_homes};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::top::largest::Largest;
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
-use crate::types::limits::{SAMPLE_BYTES, SAMPLE_ROWS};
+use crate::types::limits::{SAMPLE_BYTES, SAMPLE_ROWS, SURVEY_BUSY_BYTES, SURVEY_IDLE_BYTES};
+use crate::types::policy::LEDGER;
 use crate::types::sizes::{Holding, Holdings, KeyspaceSize};
 use crate::types::time::Mono;
 
@@ -52,6 +56,7 @@ pub struct Census {
     pub mode: CommitMode,
     /// Gets the estimates after each round.
     pub holdings: watch::Sender<Holdings>,
+    pub largest: watch::Sender<Largest>,
     /// Gets the samples of the tables that have secondary indexes.
     pub samples: watch::Sender<BTreeMap<KeyspaceId, Sample>>,
 }
@@ -62,6 +67,28 @@ struct Count {
     /// The partitions in their order. Keyspaces with the same homes share the list.
     homes: Arc<Vec<PartitionId>>,
     records: u64,
+    /// The root and the number of records of each tree that has any.
+    trees: Vec<(TreeId, Sum, u64)>,
+    is_internal: bool,
+}
+
+impl Count {
+    fn outlines(&self, sample: &Sample) -> impl Iterator<Item = (TreeId, Outline)> {
+        let typical_bytes = sample.typical_bytes();
+        let is_listed = !self.is_internal;
+        self.trees
+            .iter()
+            .map(move |&(tree, root, rows)| (tree, Outline { root, rows, typical_bytes, is_listed }))
+    }
+
+    /// Trees that the survey has not read yet count by the sample.
+    fn size(&self, sample: &Sample, survey: &Survey) -> KeyspaceSize {
+        let sampled = |rows| sample.size.scaled(sample.size.rows(), rows);
+        let bytes = |(tree, outline): (TreeId, Outline)| {
+            survey.bytes(tree, outline).unwrap_or_else(|| sampled(outline.rows).bytes())
+        };
+        sampled(self.records).with_bytes(self.outlines(sample).map(bytes).sum())
+    }
 }
 
 /// The last sample of a keyspace.
@@ -93,6 +120,7 @@ struct Memory {
     samples: BTreeMap<KeyspaceId, Taken>,
     /// When the node was last seen to work for clients.
     last_busy: Mono,
+    survey: Survey,
 }
 
 /// The schema of a keyspace, if it is a DynamoDB table that has secondary indexes.
@@ -120,7 +148,8 @@ impl Census {
     fn round(&self, memory: &mut Memory) {
         let map = self.map.borrow().clone();
         let now = self.clock.mono();
-        if self.admission.was_busy_within(2 * ROUND_PAUSE) {
+        let is_busy = self.admission.was_busy_within(2 * ROUND_PAUSE);
+        if is_busy {
             memory.last_busy = now;
         }
         let counts = self.count(&map);
@@ -148,7 +177,11 @@ impl Census {
                 break;
             }
         }
-        self.publish(&map, &counts, &memory.samples);
+        let trees =
+            memory.samples.iter().flat_map(|(id, taken)| counts[id].outlines(&taken.sample)).collect();
+        let budget = if is_busy { SURVEY_BUSY_BYTES } else { SURVEY_IDLE_BYTES };
+        memory.survey.step(self.committer.storage(), &trees, now, budget);
+        self.publish(&map, &counts, memory);
     }
 
     fn count(&self, map: &ClusterMap) -> BTreeMap<KeyspaceId, Count> {
@@ -156,7 +189,10 @@ impl Census {
         for group in with_same_homes(map) {
             let homes = map.partitions.all().filter(|partition| is_home(map, group[0], *partition, self.me));
             let homes = Arc::new(Vec::from_iter(homes));
-            counts.extend(group.iter().map(|of| (of.id, Count { homes: homes.clone(), records: 0 })));
+            for of in group {
+                let is_internal = of.is_volume() || of.name == LEDGER;
+                counts.insert(of.id, Count { homes: homes.clone(), is_internal, ..Count::default() });
+            }
         }
         // Writes wait for the forest's lock, so it is not held for all trees at once.
         for trees in self.committer.with_forest(Forest::tree_ids).chunks(256) {
@@ -164,8 +200,10 @@ impl Census {
                 for id in trees {
                     if let Some(count) = counts.get_mut(&id.keyspace)
                         && count.homes.binary_search(&id.partition).is_ok()
+                        && let Some(tree) = forest.tree(*id).filter(|tree| tree.items() > 0)
                     {
-                        count.records += forest.tree(*id).map_or(0, |tree| tree.items());
+                        count.records += tree.items();
+                        count.trees.push((*id, tree.sum(TreeNode::ROOT), tree.items()));
                     }
                 }
             });
@@ -218,13 +256,13 @@ impl Census {
         &self,
         map: &ClusterMap,
         counts: &BTreeMap<KeyspaceId, Count>,
-        samples: &BTreeMap<KeyspaceId, Taken>,
+        Memory { samples, survey, .. }: &Memory,
     ) {
         let mut holdings = Holdings::new();
         for (id, count) in counts {
-            let size = samples.get(id).map_or(KeyspaceSize::default(), |taken| taken.sample.size);
+            let size =
+                samples.get(id).map_or(KeyspaceSize::default(), |taken| count.size(&taken.sample, survey));
             if count.records == 0 || size.rows() > 0 {
-                let size = size.scaled(size.rows(), count.records);
                 holdings.insert(*id, Holding { partitions: count.homes.len() as u32, size });
             }
         }
@@ -237,5 +275,6 @@ impl Census {
         let indexed = samples.iter().filter(|(_, taken)| taken.sample.table.is_some());
         self.samples.send_replace(indexed.map(|(id, taken)| (*id, taken.sample.clone())).collect());
         self.holdings.send_replace(holdings);
+        self.largest.send_replace(survey.largest());
     }
 }

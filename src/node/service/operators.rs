@@ -353,7 +353,7 @@ impl ClusterHandler for NodeService {
     }
 
     fn top(&self, _: AsMonitor) -> BoxFuture<'_, ClusterTop> {
-        Box::pin(super::top::of_cluster(&self.coordinator))
+        Box::pin(super::top::of_cluster(&self.coordinator, self.standing.largest.borrow().clone()))
     }
 
     fn workers(

@@ -275,6 +275,7 @@ impl Peers {
             Asked::RunRepair(run, reply) => reply.finish(self.runs.answer(&run)),
             Asked::Standing(reply) => reply.send(self.standing.report(&self.maps.current())),
             Asked::History(request, reply) => reply.send(self.standing.history.since(request.from)),
+            Asked::Largest(reply) => reply.send(self.standing.largest.borrow().clone()),
             Asked::Disk(reply) => reply.send(self.standing.disk.report()),
             Asked::Workers(request, reply) => reply.finish(self.workers.answer(&request)),
             Asked::Acceptor(request, reply) => self.ask_acceptor(from, request, reply),

@@ -26,6 +26,7 @@ use crate::rpc::messages::disk::{AskDisk, DiskReport};
 use crate::rpc::messages::status::{AskStanding, Standing};
 use crate::security::posture::{Posture, Report};
 use crate::telemetry::history::NodeHistory;
+use crate::telemetry::top::largest::Largest;
 use crate::tombstone::due::DueTombstones;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
 use crate::types::sizes::{self, Holdings, KeyspaceSize};
@@ -60,6 +61,7 @@ pub struct OwnStanding {
     pub history: NodeHistory,
     /// What this node has of each keyspace.
     pub holdings: watch::Receiver<Holdings>,
+    pub largest: watch::Receiver<Largest>,
     /// Its samples of the tables that have secondary indexes.
     pub samples: watch::Receiver<BTreeMap<KeyspaceId, Sample>>,
     /// The sizes that were last gathered for a client, and until when they are used.

@@ -15,7 +15,7 @@ use super::records::{self, Fetch, FetchPage, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
 use super::tombstones::{self, HoldDead, JudgeDead, PurgeDead};
-use super::top::AskTop;
+use super::top::{AskLargest, AskTop};
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
 use crate::proto::{self, operation};
@@ -53,6 +53,7 @@ pub enum Asked {
     History(AskHistory, Reply<AskHistory>),
     Workers(AskWorkers, Reply<AskWorkers>),
     Top(Reply<AskTop>),
+    Largest(Reply<AskLargest>),
     Ping(Reply<Ping>),
     Acceptor(AskAcceptor, Reply<AskAcceptor>),
     Annexes(AskAnnexes, Reply<AskAnnexes>),
@@ -204,6 +205,7 @@ impl Asked {
             operation::Kind::Disk(_) => accept(Ok(AskDisk), slot, |_, reply| Asked::Disk(reply)),
             operation::Kind::Workers(begin) => accept(AskWorkers::read(&begin), slot, Asked::Workers),
             operation::Kind::Top(_) => accept(Ok(AskTop), slot, |_, reply| Asked::Top(reply)),
+            operation::Kind::Largest(_) => accept(Ok(AskLargest), slot, |_, reply| Asked::Largest(reply)),
             operation::Kind::Ping(_) => accept(Ok(Ping), slot, |_, reply| Asked::Ping(reply)),
         }
     }

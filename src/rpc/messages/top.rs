@@ -1,9 +1,10 @@
-//! The peer request for the busiest keys and slowest requests of a node. The answer is one `postcard` encoding.
+//! The peer requests for the busiest and the largest keys of a node, and its slowest requests. Each answer is one `postcard` encoding.
 
 use super::cas::encode;
 use super::feed::decode;
 use super::peer_request::{PeerRequest, on_keyspace};
 use crate::proto::{self, answer, operation};
+use crate::telemetry::top::largest::Largest;
 use crate::telemetry::top::report::Report;
 use crate::types::ids::KeyspaceId;
 use crate::types::limits::TOP_REPORT_BYTES;
@@ -32,9 +33,34 @@ impl PeerRequest for AskTop {
     }
 }
 
+/// A node below level 15 refuses this as a bad request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AskLargest;
+
+impl PeerRequest for AskLargest {
+    type Answer = Largest;
+    type Context = ();
+
+    fn context(&self) {}
+
+    fn into_wire(self) -> proto::Operation {
+        on_keyspace(KeyspaceId(0), operation::Kind::Largest(true))
+    }
+
+    fn write_answer((): (), largest: Largest) -> answer::Kind {
+        answer::Kind::Top(encode(&largest))
+    }
+
+    fn read_answer((): (), answer: answer::Kind) -> Option<Largest> {
+        let answer::Kind::Top(body) = answer else { return None };
+        decode(&body, TOP_REPORT_BYTES)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::telemetry::top::largest::Large;
     use crate::telemetry::top::report::{Busy, SlowRequest, Subject};
     use crate::telemetry::top::timeline::{Stage, Wait};
     use crate::types::ids::NodeId;
@@ -60,5 +86,10 @@ mod tests {
         let travel = |report| AskTop::read_answer((), AskTop::write_answer((), report));
         assert!(travel(report.clone()).as_ref() == Some(&report));
         assert!(travel(Report { keys: busy(2 * PARTITION_KEY_BYTES), ..report }).is_none());
+
+        let large =
+            Large { subject: subject(PARTITION_KEY_BYTES, SORT_KEY_BYTES), rows: u64::MAX, bytes: u64::MAX };
+        let largest = Largest { partition_keys: vec![large.clone(); TOP_ROWS], rows: vec![large; TOP_ROWS] };
+        assert!(AskLargest::read_answer((), AskLargest::write_answer((), largest.clone())) == Some(largest));
     }
 }

@@ -16,6 +16,7 @@
 //! - Some rare waits show only in the total: for a newer cluster map, for the outcome of a repeated write, and for undecided keys
 //!   in a `cas` scan.
 
+pub mod largest;
 pub mod recorder;
 pub mod report;
 pub mod sketch;

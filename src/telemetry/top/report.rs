@@ -30,6 +30,13 @@ impl Subject {
     pub fn new(keyspace: KeyspaceId, partition_key: &[u8], sort_key: &[u8]) -> Subject {
         Subject { keyspace, partition_key: partition_key.into(), sort_key: sort_key.into(), is_hidden: false }
     }
+
+    /// Removes the key if a viewer may not see it.
+    pub fn hide(&mut self, may_see: impl Fn(&Subject) -> bool) {
+        if !self.partition_key.is_empty() && !may_see(self) {
+            *self = Subject { is_hidden: true, ..Subject::new(self.keyspace, &[], &[]) };
+        }
+    }
 }
 
 /// The requests in a second for a partition key or a keyspace.
@@ -90,9 +97,7 @@ impl Report {
     pub fn hide_keys(&mut self, may_see: impl Fn(&Subject) -> bool) {
         let busy = self.keys.iter_mut().map(|row| &mut row.subject);
         for subject in busy.chain(self.slowest.iter_mut().map(|row| &mut row.subject)) {
-            if !subject.partition_key.is_empty() && !may_see(subject) {
-                *subject = Subject { is_hidden: true, ..Subject::new(subject.keyspace, &[], &[]) };
-            }
+            subject.hide(&may_see);
         }
     }
 }

@@ -13,6 +13,9 @@ const _: () = assert!(WRITE_PAUSE_MAX.as_millis() < WRITE_PAUSE_PERIOD.as_millis
 pub const SAMPLE_ROWS: u64 = 128;
 /// A sample ends early when its rows have this many bytes.
 pub const SAMPLE_BYTES: u64 = 8 << 20;
+/// How much the survey of sizes reads in a round of five seconds, while the node serves clients and while it does not.
+pub const SURVEY_BUSY_BYTES: u64 = 8 << 20;
+pub const SURVEY_IDLE_BYTES: u64 = 64 << 20;
 
 /// A disk that is full later than this has no forecast, because a few days of history say little about that time.
 pub const FORECAST_HORIZON: Duration = Duration::from_secs(90 * 86_400);

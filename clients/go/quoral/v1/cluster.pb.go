@@ -5392,7 +5392,7 @@ func (*TopRequest) Descriptor() ([]byte, []int) {
 	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{65}
 }
 
-// Each of the first three lists has at most 20 rows, the greatest first. Nodes are given by their names.
+// Each list but `missing` has at most 20 rows, the greatest first. Nodes are given by their names.
 type TopResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The busiest keyspaces and partition keys of the last minute. Under load the rates are estimates.
@@ -5401,7 +5401,10 @@ type TopResponse struct {
 	// The slowest requests of the last five minutes.
 	Slowest []*SlowRequest `protobuf:"bytes,3,rep,name=slowest,proto3" json:"slowest,omitempty"`
 	// The requests that clients have sent to these nodes are not in the lists.
-	Missing       []*MissingNode `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []*MissingNode `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The largest partition keys with all their rows, and the largest single rows. Not set by releases below level 15.
+	LargestKeys   []*LargeKey `protobuf:"bytes,5,rep,name=largest_keys,json=largestKeys,proto3" json:"largest_keys,omitempty"`
+	LargestValues []*LargeKey `protobuf:"bytes,6,rep,name=largest_values,json=largestValues,proto3" json:"largest_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5464,6 +5467,107 @@ func (x *TopResponse) GetMissing() []*MissingNode {
 	return nil
 }
 
+func (x *TopResponse) GetLargestKeys() []*LargeKey {
+	if x != nil {
+		return x.LargestKeys
+	}
+	return nil
+}
+
+func (x *TopResponse) GetLargestValues() []*LargeKey {
+	if x != nil {
+		return x.LargestValues
+	}
+	return nil
+}
+
+type LargeKey struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	// Both are empty if the caller may not read the key. `sort` is empty for a whole partition key.
+	Key       []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Sort      []byte `protobuf:"bytes,3,opt,name=sort,proto3" json:"sort,omitempty"`
+	KeyHidden bool   `protobuf:"varint,4,opt,name=key_hidden,json=keyHidden,proto3" json:"key_hidden,omitempty"`
+	// Deleted and expired rows count until they are purged.
+	Rows uint64 `protobuf:"varint,5,opt,name=rows,proto3" json:"rows,omitempty"`
+	// The bytes of keys and records on one replica, before compression.
+	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LargeKey) Reset() {
+	*x = LargeKey{}
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LargeKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LargeKey) ProtoMessage() {}
+
+func (x *LargeKey) ProtoReflect() protoreflect.Message {
+	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LargeKey.ProtoReflect.Descriptor instead.
+func (*LargeKey) Descriptor() ([]byte, []int) {
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *LargeKey) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *LargeKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *LargeKey) GetSort() []byte {
+	if x != nil {
+		return x.Sort
+	}
+	return nil
+}
+
+func (x *LargeKey) GetKeyHidden() bool {
+	if x != nil {
+		return x.KeyHidden
+	}
+	return false
+}
+
+func (x *LargeKey) GetRows() uint64 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *LargeKey) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type RequestRate struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -5479,7 +5583,7 @@ type RequestRate struct {
 
 func (x *RequestRate) Reset() {
 	*x = RequestRate{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5491,7 +5595,7 @@ func (x *RequestRate) String() string {
 func (*RequestRate) ProtoMessage() {}
 
 func (x *RequestRate) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[67]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5504,7 +5608,7 @@ func (x *RequestRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRate.ProtoReflect.Descriptor instead.
 func (*RequestRate) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{67}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RequestRate) GetKeyspace() string {
@@ -5577,7 +5681,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5589,7 +5693,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[68]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5602,7 +5706,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{68}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SlowRequest) GetVerb() string {
@@ -5723,7 +5827,7 @@ type NodeWait struct {
 
 func (x *NodeWait) Reset() {
 	*x = NodeWait{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5839,7 @@ func (x *NodeWait) String() string {
 func (*NodeWait) ProtoMessage() {}
 
 func (x *NodeWait) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[69]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +5852,7 @@ func (x *NodeWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeWait.ProtoReflect.Descriptor instead.
 func (*NodeWait) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{69}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NodeWait) GetNode() string {
@@ -5782,7 +5886,7 @@ type MissingNode struct {
 
 func (x *MissingNode) Reset() {
 	*x = MissingNode{}
-	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5794,7 +5898,7 @@ func (x *MissingNode) String() string {
 func (*MissingNode) ProtoMessage() {}
 
 func (x *MissingNode) ProtoReflect() protoreflect.Message {
-	mi := &file_quoral_v1_cluster_proto_msgTypes[70]
+	mi := &file_quoral_v1_cluster_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5807,7 +5911,7 @@ func (x *MissingNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingNode.ProtoReflect.Descriptor instead.
 func (*MissingNode) Descriptor() ([]byte, []int) {
-	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{70}
+	return file_quoral_v1_cluster_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *MissingNode) GetNode() string {
@@ -6323,12 +6427,22 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x01 \x03(\v2\x15.quoral.v1.NodeRepairR\x05nodes\x12\x12\n" +
 	"\x04over\x18\x02 \x01(\bR\x04over\"\f\n" +
 	"\n" +
-	"TopRequest\"\xd3\x01\n" +
+	"TopRequest\"\xc7\x02\n" +
 	"\vTopResponse\x124\n" +
 	"\tkeyspaces\x18\x01 \x03(\v2\x16.quoral.v1.RequestRateR\tkeyspaces\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.quoral.v1.RequestRateR\x04keys\x120\n" +
 	"\aslowest\x18\x03 \x03(\v2\x16.quoral.v1.SlowRequestR\aslowest\x120\n" +
-	"\amissing\x18\x04 \x03(\v2\x16.quoral.v1.MissingNodeR\amissing\"\xb0\x01\n" +
+	"\amissing\x18\x04 \x03(\v2\x16.quoral.v1.MissingNodeR\amissing\x126\n" +
+	"\flargest_keys\x18\x05 \x03(\v2\x13.quoral.v1.LargeKeyR\vlargestKeys\x12:\n" +
+	"\x0elargest_values\x18\x06 \x03(\v2\x13.quoral.v1.LargeKeyR\rlargestValues\"\x95\x01\n" +
+	"\bLargeKey\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04sort\x18\x03 \x01(\fR\x04sort\x12\x1d\n" +
+	"\n" +
+	"key_hidden\x18\x04 \x01(\bR\tkeyHidden\x12\x12\n" +
+	"\x04rows\x18\x05 \x01(\x04R\x04rows\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"\xb0\x01\n" +
 	"\vRequestRate\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1d\n" +
@@ -6393,7 +6507,7 @@ func file_quoral_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_quoral_v1_cluster_proto_rawDescData
 }
 
-var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_quoral_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*IdentifyRequest)(nil),        // 0: quoral.v1.IdentifyRequest
 	(*IdentifyResponse)(nil),       // 1: quoral.v1.IdentifyResponse
@@ -6462,10 +6576,11 @@ var file_quoral_v1_cluster_proto_goTypes = []any{
 	(*RepairResponse)(nil),         // 64: quoral.v1.RepairResponse
 	(*TopRequest)(nil),             // 65: quoral.v1.TopRequest
 	(*TopResponse)(nil),            // 66: quoral.v1.TopResponse
-	(*RequestRate)(nil),            // 67: quoral.v1.RequestRate
-	(*SlowRequest)(nil),            // 68: quoral.v1.SlowRequest
-	(*NodeWait)(nil),               // 69: quoral.v1.NodeWait
-	(*MissingNode)(nil),            // 70: quoral.v1.MissingNode
+	(*LargeKey)(nil),               // 67: quoral.v1.LargeKey
+	(*RequestRate)(nil),            // 68: quoral.v1.RequestRate
+	(*SlowRequest)(nil),            // 69: quoral.v1.SlowRequest
+	(*NodeWait)(nil),               // 70: quoral.v1.NodeWait
+	(*MissingNode)(nil),            // 71: quoral.v1.MissingNode
 }
 var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: quoral.v1.ChangeNodesRequest.replace:type_name -> quoral.v1.ReplaceNode
@@ -6517,45 +6632,47 @@ var file_quoral_v1_cluster_proto_depIdxs = []int32{
 	59, // 46: quoral.v1.WorkersResponse.nodes:type_name -> quoral.v1.NodeWorkers
 	62, // 47: quoral.v1.NodeRepair.problems:type_name -> quoral.v1.RepairProblem
 	63, // 48: quoral.v1.RepairResponse.nodes:type_name -> quoral.v1.NodeRepair
-	67, // 49: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
-	67, // 50: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
-	68, // 51: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
-	70, // 52: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
-	69, // 53: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
-	69, // 54: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
-	16, // 55: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
-	38, // 56: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
-	43, // 57: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
-	45, // 58: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
-	47, // 59: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
-	49, // 60: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
-	51, // 61: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
-	54, // 62: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
-	61, // 63: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
-	57, // 64: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
-	65, // 65: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
-	2,  // 66: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
-	9,  // 67: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
-	0,  // 68: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
-	31, // 69: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
-	41, // 70: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
-	44, // 71: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
-	46, // 72: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
-	48, // 73: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
-	50, // 74: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
-	53, // 75: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
-	56, // 76: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
-	64, // 77: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
-	60, // 78: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
-	66, // 79: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
-	15, // 80: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
-	15, // 81: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
-	1,  // 82: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
-	69, // [69:83] is the sub-list for method output_type
-	55, // [55:69] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	68, // 49: quoral.v1.TopResponse.keyspaces:type_name -> quoral.v1.RequestRate
+	68, // 50: quoral.v1.TopResponse.keys:type_name -> quoral.v1.RequestRate
+	69, // 51: quoral.v1.TopResponse.slowest:type_name -> quoral.v1.SlowRequest
+	71, // 52: quoral.v1.TopResponse.missing:type_name -> quoral.v1.MissingNode
+	67, // 53: quoral.v1.TopResponse.largest_keys:type_name -> quoral.v1.LargeKey
+	67, // 54: quoral.v1.TopResponse.largest_values:type_name -> quoral.v1.LargeKey
+	70, // 55: quoral.v1.SlowRequest.replicas:type_name -> quoral.v1.NodeWait
+	70, // 56: quoral.v1.SlowRequest.forwarded_to:type_name -> quoral.v1.NodeWait
+	16, // 57: quoral.v1.Cluster.Status:input_type -> quoral.v1.StatusRequest
+	38, // 58: quoral.v1.Cluster.Layout:input_type -> quoral.v1.LayoutRequest
+	43, // 59: quoral.v1.Cluster.CreateKeyspace:input_type -> quoral.v1.CreateKeyspaceRequest
+	45, // 60: quoral.v1.Cluster.UpdateKeyspace:input_type -> quoral.v1.UpdateKeyspaceRequest
+	47, // 61: quoral.v1.Cluster.DropKeyspace:input_type -> quoral.v1.DropKeyspaceRequest
+	49, // 62: quoral.v1.Cluster.ListKeyspaces:input_type -> quoral.v1.ListKeyspacesRequest
+	51, // 63: quoral.v1.Cluster.Explain:input_type -> quoral.v1.ExplainRequest
+	54, // 64: quoral.v1.Cluster.Hints:input_type -> quoral.v1.HintsRequest
+	61, // 65: quoral.v1.Cluster.Repair:input_type -> quoral.v1.RepairRequest
+	57, // 66: quoral.v1.Cluster.Workers:input_type -> quoral.v1.WorkersRequest
+	65, // 67: quoral.v1.Cluster.Top:input_type -> quoral.v1.TopRequest
+	2,  // 68: quoral.v1.Cluster.ChangeNodes:input_type -> quoral.v1.ChangeNodesRequest
+	9,  // 69: quoral.v1.Cluster.Plan:input_type -> quoral.v1.PlanRequest
+	0,  // 70: quoral.v1.Cluster.Identify:input_type -> quoral.v1.IdentifyRequest
+	31, // 71: quoral.v1.Cluster.Status:output_type -> quoral.v1.StatusResponse
+	41, // 72: quoral.v1.Cluster.Layout:output_type -> quoral.v1.LayoutResponse
+	44, // 73: quoral.v1.Cluster.CreateKeyspace:output_type -> quoral.v1.CreateKeyspaceResponse
+	46, // 74: quoral.v1.Cluster.UpdateKeyspace:output_type -> quoral.v1.UpdateKeyspaceResponse
+	48, // 75: quoral.v1.Cluster.DropKeyspace:output_type -> quoral.v1.DropKeyspaceResponse
+	50, // 76: quoral.v1.Cluster.ListKeyspaces:output_type -> quoral.v1.ListKeyspacesResponse
+	53, // 77: quoral.v1.Cluster.Explain:output_type -> quoral.v1.ExplainResponse
+	56, // 78: quoral.v1.Cluster.Hints:output_type -> quoral.v1.HintsResponse
+	64, // 79: quoral.v1.Cluster.Repair:output_type -> quoral.v1.RepairResponse
+	60, // 80: quoral.v1.Cluster.Workers:output_type -> quoral.v1.WorkersResponse
+	66, // 81: quoral.v1.Cluster.Top:output_type -> quoral.v1.TopResponse
+	15, // 82: quoral.v1.Cluster.ChangeNodes:output_type -> quoral.v1.PlanResponse
+	15, // 83: quoral.v1.Cluster.Plan:output_type -> quoral.v1.PlanResponse
+	1,  // 84: quoral.v1.Cluster.Identify:output_type -> quoral.v1.IdentifyResponse
+	71, // [71:85] is the sub-list for method output_type
+	57, // [57:71] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_quoral_v1_cluster_proto_init() }
@@ -6581,14 +6698,14 @@ func file_quoral_v1_cluster_proto_init() {
 	file_quoral_v1_cluster_proto_msgTypes[47].OneofWrappers = []any{}
 	file_quoral_v1_cluster_proto_msgTypes[58].OneofWrappers = []any{}
 	file_quoral_v1_cluster_proto_msgTypes[61].OneofWrappers = []any{}
-	file_quoral_v1_cluster_proto_msgTypes[68].OneofWrappers = []any{}
+	file_quoral_v1_cluster_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_quoral_v1_cluster_proto_rawDesc), len(file_quoral_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   71,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

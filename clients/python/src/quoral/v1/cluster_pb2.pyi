@@ -928,16 +928,36 @@ class TopRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class TopResponse(_message.Message):
-    __slots__ = ("keyspaces", "keys", "slowest", "missing")
+    __slots__ = ("keyspaces", "keys", "slowest", "missing", "largest_keys", "largest_values")
     KEYSPACES_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     SLOWEST_FIELD_NUMBER: _ClassVar[int]
     MISSING_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_KEYS_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_VALUES_FIELD_NUMBER: _ClassVar[int]
     keyspaces: _containers.RepeatedCompositeFieldContainer[RequestRate]
     keys: _containers.RepeatedCompositeFieldContainer[RequestRate]
     slowest: _containers.RepeatedCompositeFieldContainer[SlowRequest]
     missing: _containers.RepeatedCompositeFieldContainer[MissingNode]
-    def __init__(self, keyspaces: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., keys: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., slowest: _Optional[_Iterable[_Union[SlowRequest, _Mapping]]] = ..., missing: _Optional[_Iterable[_Union[MissingNode, _Mapping]]] = ...) -> None: ...
+    largest_keys: _containers.RepeatedCompositeFieldContainer[LargeKey]
+    largest_values: _containers.RepeatedCompositeFieldContainer[LargeKey]
+    def __init__(self, keyspaces: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., keys: _Optional[_Iterable[_Union[RequestRate, _Mapping]]] = ..., slowest: _Optional[_Iterable[_Union[SlowRequest, _Mapping]]] = ..., missing: _Optional[_Iterable[_Union[MissingNode, _Mapping]]] = ..., largest_keys: _Optional[_Iterable[_Union[LargeKey, _Mapping]]] = ..., largest_values: _Optional[_Iterable[_Union[LargeKey, _Mapping]]] = ...) -> None: ...
+
+class LargeKey(_message.Message):
+    __slots__ = ("keyspace", "key", "sort", "key_hidden", "rows", "bytes")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    SORT_FIELD_NUMBER: _ClassVar[int]
+    KEY_HIDDEN_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    sort: bytes
+    key_hidden: bool
+    rows: int
+    bytes: int
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ..., key_hidden: bool = ..., rows: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class RequestRate(_message.Message):
     __slots__ = ("keyspace", "key", "key_hidden", "reads_per_second", "writes_per_second")

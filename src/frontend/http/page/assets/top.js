@@ -1,11 +1,12 @@
-// The busiest keys and keyspaces and the slowest requests, from the JSON of `quoral top`.
+// The busiest and the largest keys, and the slowest requests, from the JSON of `quoral top`.
 
 import { ask, reasonOf } from "./api.js";
 import { badge, cut, h, muted, printable, prose, table } from "./dom.js";
-import { duration, latency, names, number } from "./format.js";
+import { duration, latency, names, number, size } from "./format.js";
 
 /** @typedef {{keyspace: string, key?: string, key_b64?: string, sort?: string, sort_b64?: string, key_hidden?: boolean}} Keyed */
 /** @typedef {Keyed & {reads_per_second: number, writes_per_second: number}} Busy */
+/** @typedef {Keyed & {rows: number, bytes: number}} Large */
 /** @typedef {{node: string, took_us: number, answered: boolean}} Wait */
 /**
  * @typedef {Keyed & {verb: string, node: string, outcome: string, ago_ms: number, took_us: number, queue_us: number,
@@ -50,7 +51,7 @@ function card(period, ...[title, columns, rows]) {
 }
 
 export async function busiest() {
-  /** @type {{keyspaces: Busy[], keys: Busy[], slowest: Slow[], missing: {node: string}[]}} */
+  /** @type {{keyspaces: Busy[], keys: Busy[], slowest: Slow[], largest_keys: Large[], largest_values: Large[], missing: {node: string}[]}} */
   let top;
   try {
     top = await (await ask("data/top")).json();
@@ -61,14 +62,20 @@ export async function busiest() {
   const rates = (row) => [cut(row.keyspace), number(row.reads_per_second), number(row.writes_per_second)];
   /** @type {Parameters<typeof table>[1]} */
   const columns = ["Keyspace", ["Reads/s", "number"], ["Writes/s", "number"]];
+  /** @param {Large} row */
+  const large = (row) => [keyCell(row), cut(row.keyspace), size(row.bytes)];
   return [
     top.missing.length > 0 && muted(`The requests of ${names(top.missing.map(({ node }) => ({ name: node })))} are missing.`),
-    [...top.keys, ...top.slowest].some((row) => row.key_hidden) &&
+    [...top.keys, ...top.slowest, ...top.largest_keys, ...top.largest_values].some((row) => row.key_hidden) &&
       muted("A key is shown only to those who may read it, and without a login only on loopback."),
     h("div", { class: "pair" },
       card("last minute", "Busiest keys", ["Key", ...columns], top.keys.slice(0, BUSY_SHOWN).map((row) => [keyCell(row), ...rates(row)])),
       card("last minute", "Busiest keyspaces", columns, top.keyspaces.slice(0, BUSY_SHOWN).map(rates))),
     card("last 5 minutes", "Slowest requests", [["Took", "number"], "Mostly in", "Request", "Keyspace", "Key",
       ["Queue", "number"], ["Disk", "number"], ["Replicas", "waits"], ["Ago", "number"]], top.slowest.map(slowRow)),
+    h("div", { class: "pair" },
+      card("before compression", "Largest partition keys", ["Key", "Keyspace", ["Size", "number"], ["Rows", "number"]],
+        top.largest_keys.slice(0, BUSY_SHOWN).map((row) => [...large(row), number(row.rows)])),
+      card("before compression", "Largest values", ["Key", "Keyspace", ["Size", "number"]], top.largest_values.slice(0, BUSY_SHOWN).map(large))),
   ];
 }
