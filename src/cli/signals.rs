@@ -70,8 +70,10 @@ impl Signals {
 }
 
 /// Begins to catch SIGHUP for a node. The result finishes when the terminal in which the process was started has been closed.
-/// Any other SIGHUP is only logged.
-pub fn closed_terminal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
+/// Any other SIGHUP calls `reload`.
+pub fn closed_terminal(
+    reload: impl Fn() + Send + 'static,
+) -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     let follows_terminal = has_terminal() && !ignores_hangups();
     let mut hangup = signal(SignalKind::hangup())?;
     Ok(async move {
@@ -82,7 +84,7 @@ pub fn closed_terminal() -> std::io::Result<impl Future<Output = ()> + Send + 's
                     return;
                 }
             }
-            tracing::info!(target: "quoral::cli::signals", "SIGHUP is ignored: a node reads its configuration only when it starts");
+            reload();
         }
         std::future::pending().await
     })

@@ -296,6 +296,11 @@ impl Book {
         &self.limits
     }
 
+    /// Changes the limits on bytes. Hints beyond them stay until they are delivered.
+    pub fn set_room(&mut self, target_bytes: u64, total_bytes: u64, disk_percent: u64) {
+        self.limits = Limits { target_bytes, total_bytes, disk_percent, window: self.limits.window };
+    }
+
     /// Counts a new hint for a write that was just made. Returns the batch that stores the hint, or the
     /// reason why it must not be stored.
     pub fn add(

@@ -5,20 +5,22 @@
 
 mod logger;
 mod repeats;
+mod settings;
 mod started;
 
 use std::future::Future;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{oneshot, watch};
-use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use self::logger::Logger;
+use self::settings::Reloader;
 use crate::cli::global::Global;
 use crate::cli::output::{CliError, CliResult, Exit};
 use crate::cli::signals::{closed_terminal, parent_gone};
@@ -28,7 +30,6 @@ use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::host::progress::Progress;
 use crate::node::lifecycle;
 use crate::node::lifecycle::error::StartError;
-use crate::proto::liveness::PONG_WARNINGS;
 use crate::types::limits::BLOCKING_THREADS;
 
 /// Run one node.
@@ -38,8 +39,8 @@ use crate::types::limits::BLOCKING_THREADS;
   QUORAL_LOG_LEVEL=debug quoral serve --config quoral-dev/n2/quoral.toml
 
 SIGTERM or Ctrl-C stops the node cleanly, a second signal stops it at once. No
-acknowledged write is lost either way. SIGHUP is ignored, unless the node's
-terminal was closed: then it stops cleanly too.")]
+acknowledged write is lost either way. SIGHUP reloads the configuration, unless
+the node's terminal was closed: then it stops cleanly too.")]
 pub struct ServeArgs {
     /// Configuration of the node. `quoral config check FILE` checks it.
     #[arg(long, value_name = "FILE")]
@@ -53,12 +54,10 @@ pub struct ServeArgs {
 impl ServeArgs {
     /// Runs the node, and returns when it has stopped.
     pub fn run(self, global: &Global) -> CliResult {
-        let Checked { config, warning, .. } =
-            Checked::load(&self.config).map_err(|error| misconfigured(error.to_string()))?;
-        let levels: Targets =
-            config.log.level.parse().map_err(|error| misconfigured(format!("log.level: {error}")))?;
-        let log = Logger::install(config.log.format, levels.with_target(PONG_WARNINGS, LevelFilter::OFF))
-            .map_err(|error| CliError::io("the log", &error))?;
+        let (Checked { config, warning, .. }, levels) =
+            settings::read(&self.config).map_err(misconfigured)?;
+        let (log, levels) =
+            Logger::install(config.log.format, levels).map_err(|error| CliError::io("the log", &error))?;
         if let Some(warning) = warning {
             tracing::warn!(target: "quoral::cli::serve", "{warning}");
         }
@@ -71,10 +70,13 @@ impl ServeArgs {
         let progress = watch::Sender::new(Progress::Opening);
         runtime.spawn(started::tell_systemd(progress.subscribe()));
         let parent = self.stop_with_parent.then(parent_gone);
+        let (node, reloads) = watch::channel(config);
+        let reloader = Reloader { path: self.config, levels, node };
+        let reload = reloader.start().map_err(|error| CliError::io("the thread for reloads", &error))?;
         let ended = runtime.block_on(async {
             let shutdown =
-                stop_signal(parent, log.clone()).map_err(|error| CliError::io("signals", &error))?;
-            lifecycle::run(config, progress, Box::pin(shutdown)).await.map_err(|error| match error {
+                stop_signal(parent, reload, log.clone()).map_err(|error| CliError::io("signals", &error))?;
+            lifecycle::run(reloads, progress, Box::pin(shutdown)).await.map_err(|error| match error {
                 StartError::Restart => {
                     tracing::warn!(target: "quoral::cli::serve", "{error}");
                     log.finish(None);
@@ -134,11 +136,13 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
 /// has ended. A second SIGTERM or SIGINT ends the process at once.
 fn stop_signal(
     parent: Option<oneshot::Receiver<()>>,
+    reload: SyncSender<()>,
     log: Logger,
 ) -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let closed_terminal = closed_terminal()?;
+    // If a reload waits already, it will read the same file.
+    let closed_terminal = closed_terminal(move || _ = reload.try_send(()))?;
     Ok(async move {
         let parent_gone = async {
             match parent {

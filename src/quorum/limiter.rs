@@ -55,6 +55,13 @@ impl Limiter {
         Limiter { limit: most, most }
     }
 
+    /// With another upper bound, the limit begins anew.
+    pub fn set_most(&mut self, most: usize) {
+        if most != self.most {
+            *self = Limiter::new(most);
+        }
+    }
+
     /// How many client requests may be in progress now.
     pub fn limit(&self) -> usize {
         self.limit

@@ -73,6 +73,12 @@ impl Pace {
         Pace { rate, rested: Mono(0), has_large_pages: false }
     }
 
+    /// Rests that have begun keep their length.
+    pub fn set_rate(&mut self, rate: Option<u64>) {
+        self.rate = rate;
+        self.has_large_pages &= rate.is_none();
+    }
+
     /// The most bytes of a page.
     pub fn bytes(&self) -> usize {
         let rate = self.rate.and_then(|rate| usize::try_from(rate.max(BYTES_MIN)).ok());

@@ -1,4 +1,4 @@
-//! SIGHUP from an administrator ends no node. A closed terminal stops a node or a dev cluster cleanly, unless it runs under
+//! SIGHUP from an administrator reloads the configuration. A closed terminal stops a node or a dev cluster cleanly, unless it runs under
 //! `nohup`.
 
 use std::fs::File;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 
-use crate::cluster::{BINARY, Cluster, Node, READY_WITHIN, eventually, free_ports, wait_for_end};
+use crate::cluster::{BINARY, Cluster, Node, READY_WITHIN, eventually, free_ports, http_get, wait_for_end};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Options of `env`. The first is needed because the tests themselves may run under `nohup`.
@@ -81,10 +81,41 @@ fn a_node_goes_on_after_sighup_and_stops_when_its_terminal_is_closed() {
     let node = &cluster.nodes[0];
     let mut process = AtTerminal::serve(USUAL, node);
     process.signal(Signal::HUP);
-    wait_for_text(&node.log, "SIGHUP is ignored");
+    wait_for_text(&node.log, "SIGHUP: the configuration was read again");
     assert_eq!(node.ready(), Ok(()));
     process.close();
     process.ends_cleanly();
+}
+
+#[test]
+fn sighup_applies_some_edits_and_names_the_others_but_a_bad_file_changes_nothing() {
+    let cluster = Cluster::made(1);
+    let node = &cluster.nodes[0];
+    let process = AtTerminal::serve(USUAL, node);
+    let first: toml::Table = std::fs::read_to_string(&node.config).expect("the file").parse().expect("TOML");
+    let reload = |edits: &str, expected: &str| {
+        let mut edited = first.clone();
+        edited.extend(edits.parse::<toml::Table>().expect("TOML"));
+        std::fs::write(&node.config, edited.to_string()).expect("written");
+        process.signal(Signal::HUP);
+        wait_for_text(&node.log, expected);
+    };
+    let has_limit = |limit: u64| {
+        eventually(READY_WITHIN, || {
+            let metrics = http_get(node.http, "/metrics")?.1;
+            if metrics.contains(&format!("quoral_requests_limit {limit}\n")) { Ok(()) } else { Err(metrics) }
+        });
+    };
+    reload(
+        "limits = { requests_in_flight = 7, value_bytes = 999 }",
+        "applied: limits.requests_in_flight = 7",
+    );
+    wait_for_text(&node.log, "the new limits.value_bytes has no effect yet: restart the node");
+    has_limit(7);
+    reload("limits = { requests_in_flight = 5, value_byte = 1 }", "so nothing has changed");
+    has_limit(7);
+    reload("log = { level = \"trace\" }", "log.level = \"trace\"");
+    wait_for_text(&node.log, " TRACE ");
 }
 
 #[test]
@@ -93,7 +124,7 @@ fn a_node_under_nohup_outlives_its_terminal() {
     let node = &cluster.nodes[0];
     let mut process = AtTerminal::serve(NOHUP, node);
     process.close();
-    wait_for_text(&node.log, "SIGHUP is ignored");
+    wait_for_text(&node.log, "SIGHUP: the configuration was read again");
     assert_eq!(node.ready(), Ok(()));
 }
 

@@ -62,7 +62,7 @@ pub struct Admission {
     /// Whether it has done so since `last_served` was set. So no request reads the clock for that.
     has_served: AtomicBool,
     /// The most requests in progress, by the configuration.
-    requests_limit: usize,
+    requests_limit: AtomicUsize,
     /// The most bytes that the requests in progress may hold, by the configuration.
     bytes_limit: usize,
     /// The most requests in progress while the node is overloaded.
@@ -118,7 +118,7 @@ impl Admission {
             clock,
             last_served: AtomicU64::new(0),
             has_served: AtomicBool::new(false),
-            requests_limit: limits.requests_in_flight,
+            requests_limit: limits.requests_in_flight.into(),
             bytes_limit: limits.bytes_in_flight,
             limit_now: AtomicUsize::new(usize::MAX),
             requests: AtomicUsize::new(0),
@@ -181,7 +181,15 @@ impl Admission {
 
     /// The most requests and the most bytes in progress, by the configuration.
     pub fn limits(&self) -> (usize, usize) {
-        (self.requests_limit, self.bytes_limit)
+        (self.requests_limit(), self.bytes_limit)
+    }
+
+    fn requests_limit(&self) -> usize {
+        self.requests_limit.load(Ordering::Relaxed)
+    }
+
+    pub fn set_requests_limit(&self, limit: usize) {
+        self.requests_limit.store(limit, Ordering::Relaxed);
     }
 
     /// Accepts a request that writes a value of `bytes`, or says why not. A value that is larger than the
@@ -210,7 +218,7 @@ impl Admission {
         let too_large = bytes > 0 && before > 0 && before.saturating_add(bytes) > self.bytes_limit;
         // When the limit is reached, the frontend still lets in clients that are below their share, up to
         // twice the limit.
-        let limit = self.requests_limit.saturating_mul(2).min(self.limit_now.load(Ordering::Relaxed));
+        let limit = self.requests_limit().saturating_mul(2).min(self.limit_now.load(Ordering::Relaxed));
         let too_many = others > 0 && others.saturating_add(requests) > limit;
         if too_many || too_large {
             drop(admitted);
@@ -259,7 +267,7 @@ impl Admission {
 
     /// The limit of requests that the front ends apply now. It is lower than the configured one while the node is overloaded.
     fn present_limit(&self) -> usize {
-        self.requests_limit.min(self.limit_now.load(Ordering::Relaxed) / 2)
+        self.requests_limit().min(self.limit_now.load(Ordering::Relaxed) / 2)
     }
 
     fn admit_key(&self, keyspace: &str, key: &[u8], bytes: usize) -> Result<Admitted<'_>, Failure> {

@@ -36,7 +36,7 @@ pub async fn govern(
     metrics: Arc<Metrics>,
     commit_delay: impl Fn() -> Duration + Send,
 ) {
-    let mut limiter = Limiter::new(admission.requests_limit);
+    let mut limiter = Limiter::new(admission.requests_limit());
     let mut slowdowns = [Work::Tombstones, Work::Expiry].map(|work| (work, Slowdown::default()));
     let mut elapsed = Duration::ZERO;
     let mut least_delay = Duration::MAX;
@@ -57,6 +57,7 @@ pub async fn govern(
             slow: admission.slow.swap(0, Ordering::Relaxed),
             succeeded: admission.succeeded.swap(0, Ordering::Relaxed),
         };
+        limiter.set_most(admission.requests_limit());
         let limit = limiter.learn(window);
         call_admission.set_limit(limit);
         admission.limit_now.store(limit.saturating_mul(2), Ordering::Relaxed);

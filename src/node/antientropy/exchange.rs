@@ -4,6 +4,7 @@
 //! them, and has the records that differ fetched and sent (`pages.rs`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -96,11 +97,17 @@ pub struct ExchangeParts {
     /// Where long work runs.
     pub mode: CommitMode,
     /// `repair.rate_bytes`.
-    pub rate: u64,
+    pub rate: Arc<AtomicU64>,
     /// The greatest age of a record that may still be stored. An older one might bring back a purged key.
     pub message_age: Duration,
     /// The exchanges of a change of the nodes or of a refill that may move records at a time. Hundreds of them compare their sums at once.
     pub movers: Arc<Semaphore>,
+}
+
+impl ExchangeParts {
+    pub(super) fn rate(&self) -> u64 {
+        self.rate.load(Ordering::Relaxed)
+    }
 }
 
 impl ExchangeParts {
@@ -151,7 +158,7 @@ impl Talk<'_> {
 
     /// Counts the bytes of messages, and rests as long as `src/antientropy/pace.rs` says.
     pub(super) async fn pay(&self, bytes: usize) {
-        let ExchangeParts { trees, admission, metrics, rate, .. } = self.parts;
+        let ExchangeParts { trees, admission, metrics, .. } = self.parts;
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         metrics.repair.bytes.inc_by(bytes);
         let behind = self.progress.borrow().catch_up.age(trees.clock.mono());
@@ -159,7 +166,7 @@ impl Talk<'_> {
             metrics.workers.backlog(Work::AntiEntropy, Backlog::of(behind.unwrap_or_default()));
         }
         let of_all_sections = bytes.saturating_mul(self.sections as u64);
-        let rest = pace::rest(*rate, of_all_sections, behind.is_some(), admission.is_busy());
+        let rest = pace::rest(self.parts.rate(), of_all_sections, behind.is_some(), admission.is_busy());
         if !rest.is_zero() {
             tokio::time::sleep(rest).await;
         }
@@ -198,7 +205,7 @@ impl Talk<'_> {
         // A node that copies partitions already works on several trees at once. A configured `repair.rate_bytes` asks for a slow repair.
         // Below format level 14, large leaves are compared from a cache, which has room for only two of them.
         matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_))
-            && self.parts.rate == REPAIR_RATE_DEFAULT
+            && self.parts.rate() == REPAIR_RATE_DEFAULT
             && self.has_leaf_ranges()
     }
 

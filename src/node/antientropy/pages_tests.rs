@@ -42,7 +42,16 @@ fn exchange_parts(storage: Arc<dyn Storage>) -> ExchangeParts {
     };
     let admission = Arc::new(Admission::new(serving, clock.clone(), &limits));
     let movers = Arc::new(tokio::sync::Semaphore::new(1));
-    ExchangeParts { trees, links, admission, metrics, mode, rate: u64::MAX, message_age: AGE, movers }
+    ExchangeParts {
+        trees,
+        links,
+        admission,
+        metrics,
+        mode,
+        rate: Arc::new(u64::MAX.into()),
+        message_age: AGE,
+        movers,
+    }
 }
 
 #[tokio::test(start_paused = true)]

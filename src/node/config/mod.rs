@@ -1,7 +1,7 @@
 //! The configuration of a node: one TOML file. Each key can also be set by a variable, `QUORAL_SECTION_KEY`,
 //! which has precedence.
 //!
-//! The configuration is read once, when the node starts. The result is a [`Config`], whose values need no
+//! The configuration is read when the node starts, and again at SIGHUP (`edits.rs`). The result is a [`Config`], whose values need no
 //! further checks. If anything is wrong, all problems are reported together. Each one names the line or the
 //! variable, the key, the limit and the value.
 //!
@@ -23,6 +23,7 @@
 //! Caveat: nothing here opens a port, makes a folder or looks up a name. So the start can still fail with a
 //! correct configuration.
 
+mod edits;
 mod home;
 mod keys;
 pub mod memory;
@@ -179,7 +180,8 @@ impl Checked {
                 let _ = write!(text, "\n[{section}]\n");
             }
             let source = self.sources.get(&key.path()).unwrap_or(&Source::Default);
-            let _ = writeln!(text, "# {} ({source})", key.meaning);
+            let reloads = if key.is_reloaded() { "; reloads without a restart" } else { "" };
+            let _ = writeln!(text, "# {}{reloads} ({source})", key.meaning);
             let shown = format!("{} = {}{}", key.name, (key.show)(&self.config), key.with_unit(&self.config));
             for line in shown.lines() {
                 let comment = if *source == Source::Missing { "# " } else { "" };

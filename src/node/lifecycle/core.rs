@@ -124,7 +124,7 @@ impl Core {
             consensus: self.consensus.clone(),
             turns: Turns::new(self.me.nonce),
             read_repair: config.repair.read_repair,
-            request_ids_max: config.limits.request_ids,
+            request_ids_max: config.limits.request_ids.into(),
             message_age: self.message_age,
         });
         let clock = self.clock();
@@ -144,7 +144,7 @@ impl Core {
             admission: self.admission.clone(),
             metrics: self.metrics.clone(),
             mode: self.env.commit,
-            rate: config.repair.rate_bytes,
+            rate: Arc::new(config.repair.rate_bytes.into()),
             message_age: self.message_age,
             movers: Arc::new(Semaphore::new(TRANSFERS)),
         };

@@ -38,6 +38,7 @@ pub mod own_address;
 mod parts;
 pub mod readiness;
 pub mod rejoin;
+mod reload;
 pub mod report;
 mod run_mark;
 pub mod security;
@@ -193,7 +194,10 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
         }
         Err(error) => return Err(error.into()),
     }
-    if cluster != made {
+    for warning in config.overruled_by(&map) {
+        tracing::warn!("{warning}");
+    }
+    if cluster != made && config.bootstrap.partitions == map.partitions.count() {
         tracing::info!("bootstrap.nodes has changed since the cluster was made; only its addresses are used");
     }
     Ok(Prepared { config, env, dir, storage, map })
@@ -281,18 +285,21 @@ async fn start(prepared: Prepared) -> Result<Running, StartError> {
 
 /// Runs a node until the future `shutdown` ends, or until the node must stop by itself. `progress` is told how far the start has come.
 ///
+/// `reloads` has the configuration, and later each one that was read again.
+///
 /// An `async fn` is compiled in the crate that awaits it. The box keeps the node's code in this crate, which is optimized.
 #[inline(never)]
 pub fn run(
-    config: Config,
+    mut reloads: watch::Receiver<Config>,
     progress: watch::Sender<Progress>,
     shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), StartError>> {
     Box::pin(async move {
+        let config = reloads.borrow_and_update().clone();
         let mut env = security::surroundings(&config)?;
         env.progress = progress;
         let result = tokio::select! {
-            result = Box::pin(run_in(config, &env, shutdown)) => result,
+            result = Box::pin(run_in(config, reloads, &env, shutdown)) => result,
             error = security::tend(env.clone()) => Err(error),
         };
         env.audit.flush();
@@ -300,7 +307,12 @@ pub fn run(
     })
 }
 
-async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>) -> Result<(), StartError> {
+async fn run_in(
+    config: Config,
+    reloads: watch::Receiver<Config>,
+    env: &Env,
+    mut shutdown: BoxFuture<'static, ()>,
+) -> Result<(), StartError> {
     let prepared = tokio::select! {
         prepared = prepare(config, env) => prepared?,
         () = &mut shutdown => return Ok(()),
@@ -310,6 +322,7 @@ async fn run_in(config: Config, env: &Env, mut shutdown: BoxFuture<'static, ()>)
         result = serve(&running.node, &mut running.dir) => result,
         () = damage::watch(&running.config, &running.node, &running.storage) => Err(StartError::Restart),
         () = rejoin::is_kept_after_leaving(&running.config, &running.node.service().maps) => Err(StartError::Restart),
+        () = reload::follow(running.node.service(), reloads) => Ok(()),
         () = &mut shutdown => Ok(()),
     };
     if matches!(result, Ok(()) | Err(StartError::Restart)) {

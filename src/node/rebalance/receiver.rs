@@ -176,7 +176,9 @@ impl ReceiverParts {
     }
 
     fn with_pace<T>(&self, f: impl FnOnce(&mut Pace) -> T) -> T {
-        f(&mut self.pace.lock())
+        let mut pace = self.pace.lock();
+        pace.set_rate(self.disk.limit());
+        f(&mut pace)
     }
 
     /// Stores a page. Returns how long the commit thread worked on it.

@@ -67,6 +67,7 @@ pub mod unoffered;
 pub mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -148,7 +149,7 @@ pub struct Coordinator {
     /// deleted and purged.
     pub message_age: Duration,
     /// How many request ids this node may remember.
-    pub request_ids_max: u64,
+    pub request_ids_max: AtomicU64,
 }
 
 impl Coordinator {

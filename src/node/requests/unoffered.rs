@@ -12,6 +12,7 @@
 //! as one version when the records merge, because they have the same request id.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Coordinator;
@@ -125,7 +126,7 @@ impl Coordinator {
     /// Refuses a new write if this node already remembers too many request ids, or if the client's context
     /// says that the write was carried out.
     pub(super) fn check_new(&self, id: RequestId, seen: &ClientContext) -> Result<(), Failure> {
-        if self.metrics.requests_remembered.get() >= self.request_ids_max {
+        if self.metrics.requests_remembered.get() >= self.request_ids_max.load(Ordering::Relaxed) {
             return Err(Failure::early(Cause::Overloaded(RETRY_DELAY)));
         }
         if seen.dots.has_request(id) {

@@ -11,6 +11,7 @@
 //! spared. The context does not cover the tombstone either: a put would replace it, and only the tombstone knows what was deleted.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -242,7 +243,7 @@ impl Coordinator {
     fn name_write(&self, request: &mut WriteRequest, deadline: Mono) {
         let idempotency = &mut request.idempotency;
         if idempotency.request_id.is_none()
-            && self.metrics.requests_remembered.get() < self.request_ids_max / 2
+            && self.metrics.requests_remembered.get() < self.request_ids_max.load(Ordering::Relaxed) / 2
         {
             idempotency.request_id = Some(self.turns.new_id());
             idempotency.id_span = Some(self.left(deadline));

@@ -15,6 +15,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::prelude::*;
+use tracing_subscriber::{Registry, reload};
 
 use super::repeats::{Repeats, Summary};
 use crate::cli::systemd::{Priority, with_priority};
@@ -23,6 +24,9 @@ use crate::telemetry::log::Log;
 use crate::telemetry::process::LOG_LINES_LOST;
 
 const SUMMARY_PERIOD: Duration = Duration::from_secs(60);
+
+/// Changes which events are logged.
+pub type LevelSwitch = reload::Handle<Targets, Registry>;
 
 /// Clones write to the same log.
 #[derive(Clone)]
@@ -34,7 +38,7 @@ pub struct Logger {
 
 impl Logger {
     /// Sends the events and panics of this process to stderr. It may be called only once.
-    pub fn install(format: LogFormat, levels: Targets) -> io::Result<Logger> {
+    pub fn install(format: LogFormat, levels: Targets) -> io::Result<(Logger, LevelSwitch)> {
         let log = match format {
             LogFormat::Text => Log::start(io::stderr())?,
             LogFormat::Json => Log::start_with(io::stderr(), LOG_LINES_LOST.clone(), |lines| {
@@ -48,9 +52,10 @@ impl Logger {
             LogFormat::Text => layer.with_ansi(false).boxed(),
             LogFormat::Json => layer.json().boxed(),
         };
+        let (levels, switch) = reload::Layer::new(levels);
         tracing_subscriber::registry().with(layer.with_filter(levels)).init();
         logger.log.take_panics();
-        Ok(logger)
+        Ok((logger, switch))
     }
 
     /// Never returns.
