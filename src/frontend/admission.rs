@@ -8,7 +8,8 @@
 //! 1. Over the limit, a call is refused. Its front end answers with [`overloaded`].
 //! 2. A client that has fewer calls in progress than its share of the limit is accepted all the same, up to
 //!    twice the limit. So a client that floods the node does not shut out the others. A client is a
-//!    connection in gRPC, and an IP address in HTTP, where each call in progress has its own connection.
+//!    connection in gRPC, and an IP address in HTTP, where each call in progress has its own connection. A load balancer
+//!    can name the addresses of its clients (`src/net/balancer.rs`).
 //! 3. A call counts until its client has received the answer or is gone. So do the bytes that the call has
 //!    found ([`HeldBytes`]). A client may have a quarter of the node's bytes unread. Over that, its gets,
 //!    batches and scans are refused, and what they have already found is refused, too. So a client that does
@@ -26,7 +27,7 @@
 //!    always accepted.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -34,8 +35,31 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::batch::{ItemDone, ItemOutcome};
 use crate::api::{HeldAnswer, HeldBytes, KvHandler, WriteDone};
+use crate::security::login::Caller;
 use crate::types::error::{Cause, Failure};
 use crate::types::limits::RETRY_DELAY;
+
+/// Whose share of the node a call takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClientId {
+    Connection(SocketAddr),
+    /// All connections from one address, and for the same client if that is a load balancer.
+    Machine(IpAddr, Option<IpAddr>),
+    /// The replies of Redis that wait for such a machine. They must not keep it from sending.
+    Replies(IpAddr, Option<IpAddr>),
+    /// Bodies on connections without a valid signature so far, because access keys are no secret.
+    Strangers,
+}
+
+impl ClientId {
+    pub fn of_connection(caller: &Caller) -> ClientId {
+        ClientId::Connection(caller.address)
+    }
+
+    pub fn of_machine(caller: &Caller) -> ClientId {
+        ClientId::Machine(caller.address.ip(), caller.behind_balancer)
+    }
+}
 
 /// Counts the calls and bytes of each client, and knows the limits.
 #[derive(Debug)]
@@ -49,7 +73,7 @@ pub struct CallAdmission {
 
 #[derive(Debug, Default)]
 struct Clients {
-    by: BTreeMap<SocketAddr, Client>,
+    by: BTreeMap<ClientId, Client>,
     all: usize,
     /// The number of clients that have a call in progress.
     callers: usize,
@@ -82,12 +106,12 @@ struct Client {
 impl Clients {
     /// Adds unread bytes to a client. The client always has an entry at that time, because the entry exists
     /// as long as one of its calls or streams.
-    fn add(&mut self, client: SocketAddr, bytes: usize) {
+    fn add(&mut self, client: ClientId, bytes: usize) {
         self.by.entry(client).or_default().bytes += bytes;
         self.bytes += bytes;
     }
 
-    fn take(&mut self, client: SocketAddr, bytes: usize) {
+    fn take(&mut self, client: ClientId, bytes: usize) {
         if let Some(client) = self.by.get_mut(&client) {
             client.bytes = client.bytes.saturating_sub(bytes);
             self.bytes = self.bytes.saturating_sub(bytes);
@@ -136,7 +160,7 @@ impl Usual {
 #[derive(Debug)]
 pub struct AdmittedCall {
     call_admission: Arc<CallAdmission>,
-    client: SocketAddr,
+    client: ClientId,
     is_stream: bool,
     reads: Option<Reads>,
     /// The number of bytes that are reserved for what the call will find.
@@ -295,7 +319,7 @@ impl CallAdmission {
     }
 
     /// Accepts a session stream, and begins to count for it.
-    pub fn enter_stream(self: &Arc<Self>, client: SocketAddr) -> Arc<AdmittedCall> {
+    pub fn enter_stream(self: &Arc<Self>, client: ClientId) -> Arc<AdmittedCall> {
         let mut clients = self.clients.lock();
         let usual = clients.usual;
         clients.by.entry(client).or_insert_with(|| Client { usual, ..Client::default() }).streams += 1;
@@ -305,7 +329,7 @@ impl CallAdmission {
     }
 
     /// Decides whether a call is accepted. If its answer may be large, `reads` is the kind of the call.
-    pub fn enter(self: &Arc<Self>, client: SocketAddr, reads: Option<Reads>) -> Option<Arc<AdmittedCall>> {
+    pub fn enter(self: &Arc<Self>, client: ClientId, reads: Option<Reads>) -> Option<Arc<AdmittedCall>> {
         let limit = self.limit.load(Ordering::Relaxed);
         let mut clients = self.clients.lock();
         let usual = clients.usual;
@@ -395,8 +419,22 @@ mod tests {
 
     const GET: Option<Reads> = Some(Reads::Get);
 
-    fn client(number: u16) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], number))
+    fn client(number: u16) -> ClientId {
+        ClientId::of_connection(&Caller::plain(([127, 0, 0, 1], number).into()))
+    }
+
+    #[test]
+    fn clients_behind_a_balancer_stay_apart_and_no_other_machine_can_pose_as_them() {
+        let id = |machine: u8, port: u16, named: u8| {
+            let behind_balancer = Some([10, 0, 1, named].into());
+            ClientId::of_machine(&Caller {
+                behind_balancer,
+                ..Caller::plain(([10, 0, 0, machine], port).into())
+            })
+        };
+        assert_eq!(id(1, 5_000, 7), id(1, 5_001, 7));
+        assert_ne!(id(1, 5_000, 7), id(1, 5_001, 8));
+        assert_ne!(id(1, 5_000, 7), id(2, 5_000, 7));
     }
 
     #[test]

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use super::permit::{ConnectionPermit, Trials};
 use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
-use super::wrong_port;
+use super::{balancer, wrong_port};
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
 use crate::types::limits::STRANGER_CONNECTIONS;
 
@@ -139,13 +139,7 @@ impl BoundedListener {
                 let connection = self.accept().await;
                 let (send, port, tls) = (send.clone(), self.port, tls.clone());
                 tokio::spawn(async move {
-                    let connection = match tls {
-                        Some(tls) => tls.accept(port, connection).await,
-                        None => Some(connection),
-                    };
-                    if let Some(connection) = connection
-                        && let Some(connection) = wrong_port::check(port, connection).await
-                    {
+                    if let Some(connection) = greet(port, tls, connection).await {
                         let _ = send.send(connection).await;
                     }
                 });
@@ -223,6 +217,20 @@ impl BoundedListener {
         };
         Connection { stream: Box::new(seated), caller, permit: Some(permit) }
     }
+}
+
+/// Reads what comes before the first request. `None` if the connection has ended, or was refused.
+async fn greet(port: Port, tls: Option<Arc<Tls>>, connection: Connection) -> Option<Connection> {
+    let (mut connection, behind_balancer) = match port {
+        Port::Http | Port::Redis | Port::Dynamodb => balancer::strip_header(connection).await?,
+        // In gRPC each connection is a client of its own.
+        Port::Client | Port::Peer => (connection, None),
+    };
+    if let Some(tls) = tls {
+        connection = tls.accept(port, connection).await?;
+    }
+    connection.caller.behind_balancer = behind_balancer;
+    wrong_port::check(port, connection).await
 }
 
 /// Whether an event should be logged: it is the first one after a pause of at least [`QUIET`]. Remembers the

@@ -5,6 +5,7 @@
 //! that the storage may need. [`tls`] encrypts all of it. [`wrong_port`] answers clients that need another port.
 //! [`delay`] makes some peers seem far away, for trying regions on one machine.
 
+mod balancer;
 pub mod connections;
 pub mod delay;
 pub mod gathering;

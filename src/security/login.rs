@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -80,6 +80,8 @@ pub enum Credential {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     pub address: SocketAddr,
+    /// The client that a load balancer at `address` has named. It is not verified (`src/net/balancer.rs`).
+    pub behind_balancer: Option<IpAddr>,
     pub transport: Transport,
     pub credential: Credential,
 }
@@ -87,7 +89,7 @@ pub struct Caller {
 impl Caller {
     /// The other end of a connection without TLS.
     pub fn plain(address: SocketAddr) -> Caller {
-        Caller { address, transport: Transport::Plain, credential: Credential::None }
+        Caller { address, behind_balancer: None, transport: Transport::Plain, credential: Credential::None }
     }
 
     /// The caller of a request on this connection, which has this header `authorization`.
@@ -262,8 +264,11 @@ mod tests {
             ..Access::default()
         };
         let who = |mode, transport, credential: &Credential, now| {
-            let caller =
-                Caller { address: ([127, 0, 0, 1], 1).into(), transport, credential: credential.clone() };
+            let caller = Caller {
+                transport,
+                credential: credential.clone(),
+                ..Caller::plain(([127, 0, 0, 1], 1).into())
+            };
             identify(&access, mode, &caller, || WallMs(now)).map(|identity| identity.to_string())
         };
         let known = Credential::Token(TokenHash([1; 32]));

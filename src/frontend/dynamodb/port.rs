@@ -5,7 +5,6 @@
 //! task of its own, so it goes on to its end when its connection does not.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +24,7 @@ use super::operations::Operation;
 use super::signature::{Claim, TARGET, text};
 use crate::api::{Sending, TableHandler};
 use crate::dynamodb::limits::MESSAGE_BYTES;
-use crate::frontend::admission::{CallAdmission, hold_parts, overloaded};
+use crate::frontend::admission::{CallAdmission, ClientId, hold_parts, overloaded};
 use crate::frontend::http::body::{BodyLimits, RequestBody};
 use crate::frontend::http::health::{HttpState, wants_majority};
 use crate::frontend::http::kv::answer::{of_task, unread};
@@ -39,8 +38,6 @@ use crate::types::limits::TIMEOUT_MAX;
 const CONTENT_TYPE: &str = "application/x-amz-json-1.0";
 const CHECKSUM: HeaderName = HeaderName::from_static("x-amz-crc32");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
-/// Bodies on connections without a valid signature so far count as those of one client, because access keys are no secret.
-const STRANGERS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// What the operator has set in the section `[dynamodb]`.
 pub struct PortSettings {
@@ -167,13 +164,13 @@ impl Port {
         let guard = self.node.guard();
         let claim = Claim::of(guard, &self.settings.origins, connection, &head.headers)?;
         // With the port, a program would get a share of the node for each of its connections.
-        let client = SocketAddr::new(connection.address.ip(), 0);
+        let client = ClientId::of_machine(connection);
         let limits = BodyLimits {
             field: "request",
             bytes: MESSAGE_BYTES,
             time: TIMEOUT_MAX,
             admission: &self.admission,
-            client: if claim.is_unproven() && !permit.is_kept() { STRANGERS } else { client },
+            client: if claim.is_unproven() && !permit.is_kept() { ClientId::Strangers } else { client },
         };
         let json = body.read(&head.headers, limits).await?;
         let call = Call {

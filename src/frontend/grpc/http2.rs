@@ -19,7 +19,6 @@
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -46,7 +45,7 @@ use super::incoming::{Incoming, ReadAhead};
 use super::login::{Disposition, HEALTH, LoginCheck};
 use crate::api::HeldBytes;
 use crate::api::guard::Guard;
-use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
+use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientId, Reads, overloaded};
 use crate::net::gathering::gathering;
 use crate::net::transport::Connection;
 use crate::proto::liveness::LiveSocket;
@@ -171,7 +170,7 @@ fn builder(window: u32) -> h2::server::Builder {
 }
 
 /// Asks admission about a call to this path. Only queries, reads of histories and calls of the service `Kv` count against the limit on calls.
-fn let_in(call_admission: &Arc<CallAdmission>, client: SocketAddr, path: &str) -> Option<Arc<AdmittedCall>> {
+fn let_in(call_admission: &Arc<CallAdmission>, client: ClientId, path: &str) -> Option<Arc<AdmittedCall>> {
     let reads = match path.strip_prefix("/quoral.v1.Kv/") {
         None if matches!(path, "/quoral.v1.Indexes/Query" | "/quoral.v1.Histories/ReadHistory") => {
             Some(Reads::Scan)
@@ -232,7 +231,7 @@ async fn serve_one(
                     if was_stranger && !logins.is_stranger() {
                         client.set_target_window_size(CONNECTION_WINDOW);
                     }
-                    match let_in(&call_admission, caller.address, request.uri().path()) {
+                    match let_in(&call_admission, ClientId::of_connection(&caller), request.uri().path()) {
                         Some(admitted) => {
                             let call =
                                 Call { caller, time: convert::time_of_call(request.headers()), admitted };

@@ -149,7 +149,8 @@ mod tests {
     use crate::types::ids::KeyId;
 
     fn check(credential: Credential) -> LoginCheck {
-        let caller = Caller { address: ([127, 0, 0, 1], 1).into(), transport: Transport::Tls, credential };
+        let caller =
+            Caller { transport: Transport::Tls, credential, ..Caller::plain(([127, 0, 0, 1], 1).into()) };
         LoginCheck::new(
             Arc::new(Guard { mode: Mode::Required, ..Guard::open() }),
             ConnectInfo { caller, permit: None },

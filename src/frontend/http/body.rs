@@ -1,7 +1,6 @@
 //! Reads the body of a request, within the limits on its length, its time and the node's memory.
 
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,7 @@ use bytes::Bytes;
 use http_body::Body as _;
 use hyper::body::Incoming;
 
-use crate::frontend::admission::{CallAdmission, ClientBytes, overloaded};
+use crate::frontend::admission::{CallAdmission, ClientBytes, ClientId, overloaded};
 use crate::frontend::http::problem::Problem;
 use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::limits::HTTP_HEAD_BYTES;
@@ -27,7 +26,7 @@ pub struct BodyLimits<'a> {
     pub time: Duration,
     /// Counts the bytes of a long body for `client`.
     pub admission: &'a Arc<CallAdmission>,
-    pub client: SocketAddr,
+    pub client: ClientId,
 }
 
 /// A client that has sent `Expect: 100-continue` is told to go on only by [`RequestBody::read`].

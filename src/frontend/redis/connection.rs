@@ -10,7 +10,6 @@
 //! 3. Commands that have started run to completion, even if the connection is closed meanwhile. Those in the backlog of a client
 //!    that has gone never start, because they could overwrite what that client writes on its next connection.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ use super::scope::{Scope, Server, error_of};
 use super::session::{RedisSession, Work};
 use super::task::Task;
 use crate::api::HeldBytes;
-use crate::frontend::admission::{AdmittedCall, ClientBytes, hold, overloaded};
+use crate::frontend::admission::{AdmittedCall, ClientBytes, ClientId, hold, overloaded};
 use crate::frontend::grpc::goaway::GoAway;
 use crate::net::permit::ConnectionPermit;
 use crate::net::transport::Connection;
@@ -259,11 +258,13 @@ async fn receive(
 /// Serves a connection until it ends. `id` is its number.
 pub async fn serve(connection: Connection, server: Arc<Server>, id: i64, go_away: GoAway) {
     let Connection { stream, caller, permit } = connection;
-    let call = server.admission.enter_stream(caller.address);
+    let call = server.admission.enter_stream(ClientId::of_connection(&caller));
     // The backlogs of an IP address count apart from its arriving commands, so that a full one makes no other connection fail.
-    let mut backlog = Backlog::new(server.admission.enter_stream(SocketAddr::new(caller.address.ip(), 1)));
+    let mut backlog = Backlog::new(
+        server.admission.enter_stream(ClientId::Replies(caller.address.ip(), caller.behind_balancer)),
+    );
     let mut client = Client {
-        sender: server.admission.enter_stream(SocketAddr::new(caller.address.ip(), 0)),
+        sender: server.admission.enter_stream(ClientId::of_machine(&caller)),
         session: RedisSession::new(Scope { server, caller, database: 0, protocol: Default::default() }, id),
         permit,
         pipeline: Pipeline::new(call.clone()),

@@ -283,7 +283,7 @@ impl Tls {
         }
         Ok(Connection {
             stream: Box::new(stream),
-            caller: Caller { address, transport: Transport::Tls, credential },
+            caller: Caller { transport: Transport::Tls, credential, ..Caller::plain(address) },
             permit,
         })
     }
@@ -303,7 +303,7 @@ impl Tls {
             self.tracked.lock().push(Tracked { theirs, dialed, close });
         }
         self.has_shown_key(address);
-        let caller = Caller { address, transport: Transport::Tls, credential };
+        let caller = Caller { transport: Transport::Tls, credential, ..Caller::plain(address) };
         Ok(Connection { stream: Box::new(stream), caller, permit: None })
     }
 }

@@ -1,6 +1,5 @@
 //! One request below `/v1`, and the parameters that several routes have.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
 use crate::api::{GetRequest, HistoryHandler, Idempotency, IndexHandler, Operation, WriteRequest, valid};
-use crate::frontend::admission::{AdmittedCall, CallAdmission, Reads, overloaded};
+use crate::frontend::admission::{AdmittedCall, CallAdmission, ClientId, Reads, overloaded};
 use crate::frontend::http::body::{BodyLimits, RequestBody};
 use crate::frontend::http::problem::Problem;
 use crate::frontend::http::query::{Query, percent_decoded};
@@ -46,8 +45,8 @@ pub fn base64_in_url(field: &str, text: &[u8]) -> Result<Bytes, Invalid> {
 
 impl HttpCall {
     /// The client as admission counts it. With the port, a program would get a share for each of its connections.
-    pub fn client(&self) -> SocketAddr {
-        SocketAddr::new(self.caller.address.ip(), 0)
+    pub fn client(&self) -> ClientId {
+        ClientId::of_machine(&self.caller)
     }
 
     pub fn admit(&self, reads: Option<Reads>) -> Result<Arc<AdmittedCall>, Failure> {

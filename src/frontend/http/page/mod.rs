@@ -77,6 +77,7 @@ impl<N: ClusterHandler> Page<N> {
 fn is_local(caller: &Caller, headers: &HeaderMap) -> bool {
     let of_proxies = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
     caller.address.ip().to_canonical().is_loopback()
+        && caller.behind_balancer.is_none()
         && !of_proxies.iter().any(|name| headers.contains_key(*name))
 }
 
