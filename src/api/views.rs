@@ -33,6 +33,10 @@ pub struct NodeView {
     pub hints: u64,
     pub disk_bytes: u64,
     pub durability: String,
+    /// The storage engine. Empty if it is not known.
+    pub engine: String,
+    /// Whether anti-entropy has delivered the writes that got no hint.
+    pub are_refused_repaired: bool,
     pub map_version: u64,
     pub hints_delivered: u64,
     pub hints_per_second: u64,
@@ -188,6 +192,7 @@ pub struct ReplicaView {
     pub role: String,
     pub state: String,
     pub version: String,
+    pub is_stale: bool,
 }
 
 /// What the command `explain` shows about a key.
@@ -198,4 +203,6 @@ pub struct ExplainView {
     pub position: String,
     pub layout_version: u64,
     pub replicas: Vec<ReplicaView>,
+    /// If the key is deleted or expired, the earliest time at which it is purged.
+    pub purge_due: Option<WallMs>,
 }

@@ -14,6 +14,7 @@ use crate::cli::columns;
 use crate::proto;
 use crate::text::number_keys::NamedKey;
 use crate::types::key::Key;
+use crate::types::time::WallMs;
 
 /// Show which nodes store a key, and which version each one holds now.
 #[derive(Debug, Args)]
@@ -84,9 +85,13 @@ fn to_json(named: &NamedKey, answer: &proto::ExplainResponse) -> Value {
             "role": replica.role,
             "state": replica.state,
             "version": replica.version,
+            "stale": replica.stale,
         })
     };
     object.insert("replicas".into(), answer.replicas.iter().map(replica).collect());
+    if answer.purge_due_ms > 0 {
+        object.insert("purge_due_ms".into(), answer.purge_due_ms.into());
+    }
     Value::Object(object)
 }
 
@@ -100,10 +105,20 @@ fn to_text(key: &Key, answer: &proto::ExplainResponse) -> String {
     };
     let row = |replica: &&proto::ReplicaView| {
         let proto::ReplicaView { name, zone, role, state, version, .. } = replica;
-        [name, zone, role, columns::show_state(state), &with_names(version)].map(str::to_owned).to_vec()
+        let version = with_names(version) + if replica.stale { " (stale)" } else { "" };
+        [name, zone, role, columns::show_state(state), &version].map(str::to_owned).to_vec()
     };
     let rows: Vec<Vec<String>> = replicas.iter().map(row).collect();
-    place_text(key, answer) + &columns::table(&["NODE", "ZONE", "ROLE", "STATE", "VERSION"], &rows)
+    let mut text =
+        place_text(key, answer) + &columns::table(&["NODE", "ZONE", "ROLE", "STATE", "VERSION"], &rows);
+    if answer.purge_due_ms > 0 {
+        let due = WallMs(answer.purge_due_ms).utc();
+        text += &columns::wrap(
+            columns::WIDTH,
+            &format!("its tombstone is due at {due}, and is then purged once all replicas have it"),
+        );
+    }
+    text
 }
 
 /// Says in which partition a key is.
@@ -135,6 +150,7 @@ mod tests {
             partition: 7,
             position: "07ff000000000000".into(),
             layout_version: 1,
+            purge_due_ms: 0,
             replicas: vec![proto::ReplicaView {
                 node_id: "00000000000000a1".into(),
                 name: "n1".into(),
@@ -142,18 +158,19 @@ mod tests {
                 role: "home".into(),
                 state: "alive".into(),
                 version: "1700000000123.0@00000000000000a1".into(),
+                stale: true,
             }],
         };
         let expected = json!({
             "key": "k", "sort_b64": "/w==", "keyspace": "default", "partition": 7,
             "position": "07ff000000000000", "layout_version": 1,
             "replicas": [{"node": "00000000000000a1", "name": "n1", "zone": "z", "role": "home",
-                "state": "alive", "version": "1700000000123.0@00000000000000a1"}],
+                "state": "alive", "version": "1700000000123.0@00000000000000a1", "stale": true}],
         });
         let named = NamedKey { typed: key.clone(), stored: key.clone(), sort_number: None, remark: None };
         assert_eq!(to_json(&named, &answer), expected);
         let text = "key \"k\", sort key \"base64:/w==\" in keyspace default: partition 7, position\n  07ff000000000000\n\
-                    NODE  ZONE  ROLE  STATE  VERSION\nn1    z     home  alive  1700000000123.0@n1\n";
+                    NODE  ZONE  ROLE  STATE  VERSION\nn1    z     home  alive  1700000000123.0@n1 (stale)\n";
         assert_eq!(to_text(&key, &answer), text);
     }
 }

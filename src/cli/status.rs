@@ -46,7 +46,7 @@ pub struct StatusArgs {
     /// Show for each partition when all its replicas were last proved equal.
     #[arg(long, conflicts_with = "wide")]
     partitions: bool,
-    /// Show the nodes' ids, addresses for peers, durability, map versions and releases too, and the sizes of all keyspaces.
+    /// Show the nodes' ids, addresses for peers, durability, map versions, releases and engines too, and the sizes of all keyspaces.
     #[arg(long)]
     wide: bool,
     /// Show the state again every 2 s, with rates and latencies, until Ctrl-C.
@@ -209,6 +209,7 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
                 node.map_version.to_string(),
                 or_dash(&node.release),
                 node.release_level.to_string(),
+                or_dash(&node.engine),
             ]);
         }
         row
@@ -231,6 +232,7 @@ fn to_text(status: &proto::StatusResponse, is_wide: bool, rates: &str) -> String
         "MAP",
         "RELEASE",
         "LEVEL",
+        "ENGINE",
     ];
     let table = match is_wide {
         true => columns::table(&head, &rows),

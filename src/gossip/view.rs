@@ -37,6 +37,16 @@ pub enum Liveness {
 }
 
 impl Liveness {
+    /// Its name in `status` and in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Liveness::Alive => "alive",
+            Liveness::Suspect => "suspect",
+            Liveness::Down => "down",
+            Liveness::Left => "left",
+        }
+    }
+
     /// Whether the member counts as reachable: it is alive or suspect.
     pub fn is_live(self) -> bool {
         matches!(self, Liveness::Alive | Liveness::Suspect)

@@ -92,6 +92,8 @@ pub struct Missed {
     pub hints: u64,
     /// Why no hint was stored for the last of these writes.
     pub why: NoHint,
+    /// When that was.
+    pub at: WallMs,
     /// Whether the reason was already logged since the target last had all its hints.
     is_told: bool,
 }
@@ -405,11 +407,12 @@ impl Book {
 
     /// Notes that no hint was stored for a write. Returns whether this should be logged. Each reason is
     /// logged only once until the target has all its hints again.
-    pub fn missed_one(&mut self, target: NodeId, why: NoHint) -> bool {
-        let missed = self.missed.entry(target).or_insert(Missed { hints: 0, why, is_told: false });
+    pub fn missed_one(&mut self, at: WallMs, target: NodeId, why: NoHint) -> bool {
+        let missed = self.missed.entry(target).or_insert(Missed { hints: 0, why, at, is_told: false });
         missed.hints += 1;
         let is_news = !missed.is_told || missed.why != why;
         missed.why = why;
+        missed.at = at;
         missed.is_told = true;
         is_news
     }

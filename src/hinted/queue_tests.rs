@@ -146,15 +146,15 @@ fn f26_what_has_no_hint_is_counted_and_told_once() {
     let storage = MemoryStorage::default();
     let mut book = Book::load(&storage, limits()).expect("readable");
     let reasons = [NoHint::TargetBytes, NoHint::TargetBytes, NoHint::TotalBytes, NoHint::TotalBytes];
-    assert_eq!(reasons.map(|why| book.missed_one(A, why)), [true, false, true, false]);
+    assert_eq!(reasons.map(|why| book.missed_one(NOW, A, why)), [true, false, true, false]);
     let one = add(&mut book, &storage, NOW, A).expect("kept").bytes;
     book.all_delivered(A);
-    assert!(!book.missed_one(A, NoHint::TotalBytes), "a hint is left");
+    assert!(!book.missed_one(NOW, A, NoHint::TotalBytes), "a hint is left");
     book.delivered(Mono(5), A);
     assert_eq!((book.accounts()[&A].delivered, book.accounts()[&A].hints), (1, 1));
     strike_oldest(&mut book, A, 1, one);
     book.all_delivered(A);
-    assert!(book.missed_one(A, NoHint::TotalBytes), "it was home since");
+    assert!(book.missed_one(NOW, A, NoHint::TotalBytes), "it was home since");
     assert_eq!((book.missed()[&A].hints, book.missed()[&A].why), (6, NoHint::TotalBytes));
 }
 

@@ -92,7 +92,7 @@ const VERBS: [(&str, &str); 28] = [
 ];
 
 /// The same for options.
-const OPTIONS: [(&str, &str); 6] = [
+const OPTIONS: [(&str, &str); 15] = [
     ("--endpoint-url --host --port -p -u", "--endpoints HOST:PORT names a node's port for clients"),
     ("--table-name --table -k -n", "--keyspace NAME chooses a keyspace or a table"),
     (
@@ -102,6 +102,36 @@ const OPTIONS: [(&str, &str); 6] = [
     ("--json --format --write-out", "-o json prints JSON"),
     ("--cacert --ca-bundle", "--ca-file FILE names the authority to trust"),
     ("--user --password --pass -a", "--token-file FILE logs in"),
+    (
+        "--n --replicas --replication --replication-factor --rf",
+        "`quoral keyspace create NAME --n N` sets the number of replicas, and `quoral cluster replicas NAME N` changes it",
+    ),
+    (
+        "--consistency --consistency-level --cl --consistent-read --quorum",
+        "--r chooses how many replicas a read asks, and --w how many a write waits for",
+    ),
+    (
+        "--ex --px --expire --expires --expiry --lease",
+        "--ttl TIME lets a value expire, as in `quoral put KEY VALUE --ttl 10m`",
+    ),
+    (
+        "--nx --if-not-exists --condition-expression",
+        "`quoral put KEY VALUE --if-absent` stores a value only if the key has none, in a `cas` keyspace",
+    ),
+    (
+        "--conflicts",
+        "only `quoral keyspace create` takes --conflicts. To change it, copy the keys into a new keyspace with `quoral dump` and `quoral load`",
+    ),
+    (
+        "--rename --new-name",
+        "a keyspace keeps its name. Copy its keys into a new one with `quoral dump` and `quoral load`",
+    ),
+    (
+        "--partitions --vnodes --num-tokens",
+        "bootstrap.partitions in the configuration sets the partitions of a whole cluster, at its first start",
+    ),
+    ("--engine", "storage.engine in the configuration chooses the engine of a new data directory"),
+    ("--sort-key --range-key --clustering-key", "--sort SORT names the sort key"),
 ];
 
 /// Words that mean the same below a verb, as in `quoral keyspace ls`. The first one that the verb has is suggested.

@@ -198,6 +198,7 @@ pub struct Metrics {
     pub automatic_waits: Family<[(&'static str, &'static str); 1], Gauge>,
     /// In seconds. The same node has a series for what it will do next, with the label `action`.
     pub automatic_due: Family<[(&'static str, &'static str); 1], Gauge>,
+    pub storage_info: Family<[(&'static str, String); 1], Gauge>,
     /// It is set for each scrape.
     pub ready: Gauge<i64>,
     /// In bytes. It stays 0 for a storage without a disk.
@@ -487,6 +488,11 @@ impl Default for Metrics {
             automatic_waits: register!(
                 "automatic_waits",
                 "1 while this rule keeps the nodes from committing their requests, or from replacing a dead node",
+                Family::default()
+            ),
+            storage_info: register!(
+                "storage_info",
+                "Always 1. The label names the storage engine",
                 Family::default()
             ),
             automatic_due: register!(

@@ -130,5 +130,10 @@ async fn f26_a_full_hint_log_refuses_politely() {
     let (waited, _) = cli(&[first], &["hints", "wait", "--timeout", "20s"]);
     assert_eq!(waited.status.code(), Some(0), "{}", said(&waited));
     assert_eq!((hints_for(first, &away), refused()), (0, 2 * KEYS as u64 - kept));
+    eventually(Duration::from_secs(60), || {
+        cli(&[first], &["repair"]);
+        let text = in_one_line(&said(&cli(&[first], &["status"]).0));
+        if text.contains("anti-entropy will") { Err(text) } else { Ok(()) }
+    });
     cluster.check();
 }

@@ -27,6 +27,7 @@ mod dead_rows;
 mod deletes;
 mod draw;
 mod dynamodb;
+mod explain;
 mod fallbacks;
 mod feed;
 mod founding;

@@ -2456,6 +2456,12 @@ pub struct NodeStatus {
     /// 0 if the node does not answer.
     #[prost(uint64, tag = "31")]
     pub only_copies: u64,
+    /// "lsm" or "sled". Empty if the node did not answer, or runs a release below level 15.
+    #[prost(string, tag = "32")]
+    pub engine: ::prost::alloc::string::String,
+    /// Whether anti-entropy has found the node's replicas equal since the last write of `hints_refused`.
+    #[prost(bool, tag = "33")]
+    pub hints_refused_repaired: bool,
 }
 /// Whether a node keeps up with its writes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2960,6 +2966,9 @@ pub struct ReplicaView {
     /// The versions that it has, as text for people; "none" if it has none, "?" if it did not answer.
     #[prost(string, tag = "6")]
     pub version: ::prost::alloc::string::String,
+    /// Whether this home replica lacks a version that another node has. Not set by releases below level 15.
+    #[prost(bool, tag = "7")]
+    pub stale: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExplainResponse {
@@ -2974,6 +2983,9 @@ pub struct ExplainResponse {
     pub layout_version: u64,
     #[prost(message, repeated, tag = "5")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaView>,
+    /// If the key is deleted or expired: the earliest time at which it is purged, in milliseconds since 1970. Otherwise 0.
+    #[prost(uint64, tag = "6")]
+    pub purge_due_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HintsRequest {}

@@ -819,6 +819,9 @@ pub struct Proofs {
     /// Set only if the node watches for dead nodes, and misses exactly one.
     #[prost(message, optional, tag = "18")]
     pub testimony: ::core::option::Option<Testimony>,
+    /// As in NodeStatus.
+    #[prost(string, tag = "19")]
+    pub engine: ::prost::alloc::string::String,
 }
 /// What a node says about the only member with which it has no contact.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1198,6 +1201,9 @@ pub struct KeptFor {
     /// Whether the connection keeps breaking before one of these hints has arrived. Not set by releases below level 15.
     #[prost(bool, tag = "12")]
     pub stalled: bool,
+    /// The time of the last write that got no hint, in milliseconds since 1970. Not set by releases below level 15.
+    #[prost(uint64, tag = "13")]
+    pub refused_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PullMapRequest {

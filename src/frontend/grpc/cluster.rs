@@ -114,6 +114,8 @@ fn node_status(node: NodeView) -> proto::NodeStatus {
         only_copies: node.only_copies,
         disk_bytes: node.disk_bytes,
         durability: node.durability,
+        engine: node.engine,
+        hints_refused_repaired: node.are_refused_repaired,
         map_version: node.map_version,
         hints_delivered: node.hints_delivered,
         hints_per_second: node.hints_per_second,
@@ -427,12 +429,14 @@ impl<H: ClusterHandler + HistoryHandler> Cluster for ClusterService<H> {
             role: replica.role,
             state: replica.state,
             version: replica.version,
+            stale: replica.is_stale,
         };
         Ok(Response::new(proto::ExplainResponse {
             keyspace: view.keyspace,
             partition: view.partition,
             position: view.position,
             layout_version: view.layout_version,
+            purge_due_ms: view.purge_due.map_or(0, |at| at.0),
             replicas: view.replicas.into_iter().map(replica).collect(),
         }))
     }

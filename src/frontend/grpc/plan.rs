@@ -270,6 +270,7 @@ mod tests {
                 per_second: 0,
                 refused: 0,
                 refusal: String::new(),
+                refused_at: None,
                 is_stalled: false,
             };
             let (holder_name, target_name, target_state) = Default::default();

@@ -37,8 +37,9 @@ use crate::machine::Machine;
 use crate::net::transport::{BoxFuture, Datagrams, Network};
 use crate::node::host::env::Clock;
 use crate::node::host::log_pace::LogPace;
+use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
-use crate::types::ids::{ClusterId, NodeId};
+use crate::types::ids::NodeId;
 use crate::types::limits;
 use crate::types::time::Mono;
 
@@ -158,7 +159,7 @@ pub async fn start(
     clock: Arc<dyn Clock>,
     seed: u64,
     speaker: Speaker,
-    cluster: ClusterId,
+    map: watch::Receiver<Arc<ClusterMap>>,
     bind: SocketAddr,
     seeds: Vec<String>,
 ) -> io::Result<(GossipHandle, impl Future<Output = ()> + Send + 'static)> {
@@ -178,10 +179,12 @@ pub async fn start(
         };
         // The node stops before any other node knows it.
         let Some(identity) = identity else { return std::future::pending().await };
+        let cluster = map.borrow().cluster;
         let machine = Membership::new(identity, cluster, StdRng::seed_from_u64(seed));
         members_out.send_replace(Arc::new(snapshot(&machine, Standing::Active)));
         let driver = Driver {
             machine,
+            map,
             clock,
             socket,
             bind,
@@ -215,6 +218,8 @@ fn snapshot(machine: &Membership, standing: Standing) -> Members {
 
 struct Driver {
     machine: Membership,
+    /// It has the names of the members, for the log.
+    map: watch::Receiver<Arc<ClusterMap>>,
     clock: Arc<dyn Clock>,
     socket: Arc<dyn Datagrams>,
     bind: SocketAddr,
@@ -333,9 +338,10 @@ impl Driver {
             Effect::Changed(event) => {
                 let node = event.node;
                 let address = event.identity.address;
-                let now = event.liveness;
-                let was = event.before.map(|(_, liveness)| liveness);
-                info!(%node, %address, ?now, ?was, "gossip: member changed");
+                let name = self.map.borrow().name_of(node);
+                let now = event.liveness.name();
+                let was = event.before.map_or("unknown", |(_, liveness)| liveness.name());
+                info!(%name, %node, %address, %now, %was, "gossip: member changed");
             }
             Effect::State(_) => {}
             Effect::Rejoined(identity) => {

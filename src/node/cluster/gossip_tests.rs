@@ -10,6 +10,10 @@ use crate::net::transport::{Connection, Listener, TcpNetwork};
 use crate::node::host::env::SystemClock;
 use crate::types::ids::Nonce;
 
+fn map() -> watch::Receiver<Arc<ClusterMap>> {
+    watch::Sender::new(Arc::new(crate::ring::samples::map(3))).subscribe()
+}
+
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The network of one node. It keeps its socket for the whole test, so that no other one can take the port.
@@ -71,7 +75,7 @@ async fn boot(node: u64, nonce: u64, network: &Arc<Loopback>, seeds: &[Arc<Loopb
     let clock = Arc::new(SystemClock::default());
     let speaker = speaker(node, nonce, at.to_string(), clock.wall().0);
     let seeds = seeds.iter().map(|seed| seed.address.to_string()).collect();
-    let started = start(network.clone(), clock, nonce, speaker, ClusterId(7), at, seeds).await;
+    let started = start(network.clone(), clock, nonce, speaker, map(), at, seeds).await;
     let (handle, driver) = started.expect("binds");
     tokio::spawn(driver);
     handle
@@ -131,7 +135,7 @@ async fn a_node_waits_for_its_own_name_and_uses_the_addresses_that_fit_its_socke
     let clock = Arc::new(SystemClock::default());
     let seeds = vec![places[0].address.to_string()];
     let late = speaker(2, 12, LATE_NAME.into(), 1);
-    let started = start(places[1].clone(), clock, 2, late, ClusterId(7), at, seeds).await;
+    let started = start(places[1].clone(), clock, 2, late, map(), at, seeds).await;
     let (b, driver) = started.expect("it waits");
     tokio::spawn(driver);
     assert_eq!((live(&b.members()), b.members().standing), (0, Standing::Active));
@@ -147,8 +151,7 @@ async fn a_node_whose_name_had_an_old_address_takes_the_new_one() {
     let clock = Arc::new(SystemClock::default());
     let seeds = vec![places[0].address.to_string()];
     let stale = speaker(2, 12, STALE_NAME.into(), 1);
-    let (b, driver) =
-        start(places[1].clone(), clock, 2, stale, ClusterId(7), at, seeds).await.expect("binds");
+    let (b, driver) = start(places[1].clone(), clock, 2, stale, map(), at, seeds).await.expect("binds");
     tokio::spawn(driver);
     until(&a, "b joined", |m| m.is_live(NodeId(2)) && m.peers[&NodeId(2)].identity.address == at).await;
     until(&b, "a seen", |m| m.is_live(NodeId(1)) && m.own.address == at).await;
@@ -160,7 +163,7 @@ async fn a_node_without_a_name_can_leave() {
     let network = loopback().await;
     let at = network.address;
     let late = speaker(2, 12, LATE_NAME.into(), 1);
-    let (b, driver) = start(network, clock, 2, late, ClusterId(7), at, Vec::new()).await.expect("it waits");
+    let (b, driver) = start(network, clock, 2, late, map(), at, Vec::new()).await.expect("it waits");
     tokio::spawn(driver);
     timeout(PATIENCE, b.leave()).await.expect("it ends at once");
 }
@@ -183,7 +186,7 @@ async fn an_address_that_nobody_can_reach_is_refused() {
     let nowhere: SocketAddr = "0.0.0.0:7401".parse().expect("an address");
     let speaker = speaker(1, 1, nowhere.to_string(), 1);
     let clock = Arc::new(SystemClock::default());
-    let started = start(Arc::new(TcpNetwork), clock, 1, speaker, ClusterId(7), nowhere, Vec::new()).await;
+    let started = start(Arc::new(TcpNetwork), clock, 1, speaker, map(), nowhere, Vec::new()).await;
     let problem = started.err().expect("refused").to_string();
     assert!(problem.contains("0.0.0.0:7401"), "{problem}");
 }

@@ -234,7 +234,7 @@ impl Hints {
         });
         let mut book = self.book();
         // If hints are switched off, the operator knows that there are none.
-        if book.missed_one(target, why) && !book.limits().window.is_zero() {
+        if book.missed_one(self.clock.wall(), target, why) && !book.limits().window.is_zero() {
             tracing::warn!(%target, %why, "hints are not kept any more: the rest is for anti-entropy");
         }
     }
@@ -309,6 +309,7 @@ impl Hints {
                 per_second,
                 refused: missed.map_or(0, |missed| missed.hints),
                 refusal: missed.map(|missed| missed.why.to_string()).unwrap_or_default(),
+                refused_at: missed.map(|missed| missed.at),
                 is_stalled: account.is_stalled(now),
             });
         }

@@ -27,6 +27,7 @@ use crate::net::tls::network::SecureNetwork;
 use crate::net::transport::{Network, TcpNetwork};
 use crate::quorum::distance;
 use crate::ring::release::ReleaseLevel;
+use crate::storage::disk::EngineKind;
 use crate::telemetry::audit::Audit;
 use crate::types::ids::{NodeId, Nonce};
 use crate::types::time::{Mono, WallMs, WallRange};
@@ -177,6 +178,8 @@ pub struct Env {
     pub audit: Arc<Audit>,
     /// Publishes the progress of the node's start, which `serve` passes on to systemd. Simulations have no receiver.
     pub progress: watch::Sender<Progress>,
+    /// That of the data directory, once it is open. Simulated nodes have none.
+    pub engine: Option<EngineKind>,
     /// Says which releases can read the data directory. Simulated nodes have none.
     mark: Option<LevelMark>,
     rng: Arc<Mutex<StdRng>>,
@@ -195,6 +198,7 @@ impl Env {
             tls: None,
             audit: Arc::default(),
             progress: watch::Sender::default(),
+            engine: None,
             mark: None,
             rng,
         }

@@ -165,6 +165,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     let mut dir = DataDir::open(path, made, node, || DiskId(env.random()), env.clock.wall())?;
     env = env.with_mark(dir.level_mark());
     let storage = Arc::new(sound_storage(&dir, &config, &env).await?);
+    env.engine = disk::engine_in(&dir.storage_path());
     let or_restart = |error| or_restart(error, &*storage);
     check_disk(&mut dir, &*storage, &env).map_err(or_restart)?;
     if rejoin::has_left(&config, &env, &*storage).await.map_err(or_restart)? {
@@ -271,12 +272,16 @@ async fn start(prepared: Prepared) -> Result<Running, StartError> {
     let (node, name, cluster) = (config.node.id, &config.node.name, map.cluster);
     tracing::info!(%node, %name, %cluster, map = %map.version, "starting");
     let own_data = newcomer::warn_of_own_data(config.clone(), env.clone(), cluster);
+    let engine = env.engine;
     let node = Node::start(env, &config, storage.clone(), disk, map).await.map_err(or_restart)?;
     node.tasks().spawn("own data", own_data);
     let coordinator = &node.service().coordinator;
     coordinator.committer.load_stamps(&dir.storage_path());
     let clock = coordinator.clock.clone();
     let metrics = coordinator.metrics.clone();
+    if let Some(engine) = engine {
+        metrics.storage_info.get_or_create(&[("engine", engine.to_string())]).set(1);
+    }
     node.tasks().spawn("flusher", flusher::run(clock.clone(), storage.clone()));
     let least = config.storage.compact_bytes;
     node.tasks().spawn("compactor", compactor::run(clock, storage.clone(), least, metrics));

@@ -217,7 +217,7 @@ impl Node {
         let me = core.me;
         let coordinator = core.coordinator(config, &tasks);
         let seeds = core.links.addresses_of_others();
-        let gossip = start_gossip(&core.env, config, me, seeds, &tasks).await?;
+        let gossip = start_gossip(&core.env, config, me, core.maps.watch(), seeds, &tasks).await?;
         let proofs = Proofs::load(core.committer.storage(), me.incarnation.number, core.clock.wall())?;
         let proofs = Arc::new(proofs);
         let repairs = core.repairs(config, proofs.clone());

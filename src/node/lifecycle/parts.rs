@@ -93,6 +93,7 @@ pub(super) async fn start_gossip(
     env: &Env,
     config: &Config,
     me: Me,
+    map: watch::Receiver<Arc<ClusterMap>>,
     seeds: Vec<String>,
     tasks: &Tasks,
 ) -> Result<GossipHandle, StartError> {
@@ -105,7 +106,7 @@ pub(super) async fn start_gossip(
     let clock = env.clock.clone();
     let seed = env.random();
     let bind = config.listen.peer;
-    let started = gossip::start(network, clock, seed, speaker, me.cluster, bind, seeds).await;
+    let started = gossip::start(network, clock, seed, speaker, map, bind, seeds).await;
     let (gossip, driver) = started.map_err(failed)?;
     tasks.spawn("gossip", driver);
     Ok(gossip)

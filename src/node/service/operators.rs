@@ -20,9 +20,9 @@ use crate::api::valid::Valid;
 use crate::api::{
     ChangeKeyspaceError, ChangeNodesError, ChangeUserError, ClusterHandler, CreateKeyspaceError,
     ExplainRequest, ExplainView, HintsView, NewKeyspaceRequest, NodeView, NodeWorkersView, Observed,
-    RepairProgress, RepairRequest, ReplicaView, StatusView, UserChanged, UserRequest,
+    RepairProgress, RepairRequest, StatusView, UserChanged, UserRequest,
 };
-use crate::gossip::membership::Liveness;
+use crate::hinted::kept::KeptHints;
 use crate::net::transport::BoxFuture;
 use crate::node::admission::Serving;
 use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
@@ -58,10 +58,7 @@ impl NodeService {
     /// The state of a node, as gossip reports it. Before gossip knows the node, its link decides.
     pub(super) fn state_of(&self, node: NodeId) -> &'static str {
         match self.gossip.members().liveness(node) {
-            Some(Liveness::Alive) => "alive",
-            Some(Liveness::Suspect) => "suspect",
-            Some(Liveness::Left) => "left",
-            Some(Liveness::Down) => "down",
+            Some(liveness) => liveness.name(),
             None if self.coordinator.is_reachable(node) => "alive",
             None => "down",
         }
@@ -123,6 +120,8 @@ impl NodeService {
             only_copies: 0,
             disk_bytes: 0,
             durability: String::new(),
+            engine: String::new(),
+            are_refused_repaired: false,
             map_version: 0,
             hints_delivered: 0,
             hints_per_second: 0,
@@ -288,6 +287,7 @@ impl ClusterHandler for NodeService {
                     view.failed_writes = standing.failed_writes;
                     view.security = standing.security;
                     view.trends = standing.trends;
+                    view.engine = standing.engine;
                 } else if view.problem.is_empty() && matches!(&*view.state, "alive" | "suspect") {
                     view.problem = "does not answer, or takes no requests yet: see its /readyz".into();
                 }
@@ -295,7 +295,12 @@ impl ClusterHandler for NodeService {
                     working.get(&member.id).map_or(0, |of| of.unreadable(|_| true).len());
                 view.only_copies = hints.only_copies_on(member.id);
                 let kept = hints.logs.iter().map(|log| &log.kept);
-                for kept in kept.filter(|kept| kept.target == member.id) {
+                let kept = kept.filter(|kept| kept.target == member.id);
+                let is_repaired = |kept: &KeptHints| {
+                    kept.refused == 0 || kept.refused_at.is_some_and(|at| at < view.proved)
+                };
+                view.are_refused_repaired = kept.clone().all(is_repaired);
+                for kept in kept {
                     view.hints += kept.hints;
                     view.hints_delivered += kept.delivered;
                     view.hints_per_second += kept.per_second;
@@ -521,25 +526,14 @@ impl ClusterHandler for NodeService {
             let map = route.map.clone();
             let list = preference_list(&map, &route.keyspace, route.partition);
             let key = StoredKey::new(route.partition, route.keyspace.id, key);
-            let mut replicas = Vec::new();
-            let homes = list.homes.iter().map(|node| (*node, "home"));
-            for (node, role) in homes.chain(list.fallbacks.iter().map(|node| (*node, "fallback"))) {
-                let Some(member) = map.member(node) else { continue };
-                replicas.push(ReplicaView {
-                    node_id: node.to_string(),
-                    name: member.name.clone(),
-                    zone: member.zone.clone(),
-                    role: role.into(),
-                    state: self.state_of(node).into(),
-                    version: self.version_on(node, role == "fallback", &key).await,
-                });
-            }
+            let (replicas, purge_due) = self.replicas_of(&map, &list.homes, &list.fallbacks, &key).await;
             Ok(ExplainView {
                 keyspace: route.keyspace.name.clone(),
                 partition: route.partition.0.into(),
                 position: format!("{:016x}", route.position.0),
                 layout_version: map.layout.version.0,
                 replicas,
+                purge_due,
             })
         })
     }

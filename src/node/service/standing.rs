@@ -202,6 +202,7 @@ impl OwnStanding {
             trends: Some(parts.metrics.trends.get()),
             holdings: self.holdings.borrow().clone(),
             testimony: self.absences.lock().testimony(),
+            engine: self.maps.env.engine.map(|engine| engine.to_string()).unwrap_or_default(),
             history_lags: parts.metrics.history.lags(),
         }
     }

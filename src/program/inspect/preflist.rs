@@ -70,6 +70,7 @@ fn offline_preflist(
         partition: place.partition.0.into(),
         position: format!("{:016x}", place.position.0),
         layout_version: offline.map.layout.version.0,
+        purge_due_ms: 0,
     })
 }
 

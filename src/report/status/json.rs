@@ -100,6 +100,7 @@ pub fn to_json(status: &proto::StatusResponse, with_partitions: bool) -> Value {
             "release": node.release,
             "release_level": node.release_level,
             "durability": node.durability,
+            "engine": (!node.engine.is_empty()).then_some(&node.engine),
             "map_version": node.map_version,
             "proved_ms": proved(node.proved_ms),
             "refill": node.refill.as_ref().map(|refill| json!({

@@ -289,7 +289,7 @@ fn progress(node: &proto::NodeStatus) -> String {
         }
         text.push('\n');
     }
-    if node.hints_refused > 0 {
+    if node.hints_refused > 0 && !node.hints_refused_repaired {
         text.push_str(&refused_line(&node.name, node.hints_refused, &node.hints_refusal));
     }
     text

@@ -91,6 +91,7 @@ impl PeerRequest for AskHints {
             refused: kept.refused,
             refusal: kept.refusal,
             stalled: kept.is_stalled,
+            refused_ms: kept.refused_at.map_or(0, |at| at.0),
         };
         let report = answer.report.map(|Report { map, newest, gone_below }| proto::FallbackReport {
             map_version: map.0,
@@ -117,6 +118,7 @@ impl PeerRequest for AskHints {
                 refused: kept.refused,
                 refusal: kept.refusal,
                 is_stalled: kept.stalled,
+                refused_at: (kept.refused_ms > 0).then_some(WallMs(kept.refused_ms)),
             })
         };
         let report = kept.report.map(|proto::FallbackReport { map_version, newest, gone_below }| Report {
@@ -282,6 +284,8 @@ pub struct Standing {
     pub history_lags: BTreeMap<LogId, Duration>,
     /// `None` unless the node watches for dead nodes, and misses exactly one.
     pub testimony: Option<Testimony>,
+    /// The storage engine. Empty from releases below level 15.
+    pub engine: String,
 }
 
 /// Each gap is sent once, with all keyspaces that have it.
@@ -378,6 +382,7 @@ impl PeerRequest for AskStanding {
             holdings: answer.holdings.into_iter().map(write_holding).collect(),
             history_lags: answer.history_lags.into_iter().map(write_lag).collect(),
             testimony: answer.testimony.map(write_testimony),
+            engine: answer.engine,
         })
     }
 
@@ -426,6 +431,7 @@ impl PeerRequest for AskStanding {
             holdings: told.holdings.into_iter().map(read_holding).collect(),
             history_lags: told.history_lags.into_iter().map(read_lag).collect(),
             testimony: told.testimony.map(read_testimony),
+            engine: told.engine,
         })
     }
 }

@@ -295,6 +295,7 @@ fn requests_for_operators_arrive() {
         per_second: 7,
         refused: 8,
         refusal: "full".into(),
+        refused_at: Some(WallMs(9)),
         is_stalled: true,
     };
     let without_request = |asked| match asked {
@@ -334,6 +335,7 @@ fn requests_for_operators_arrive() {
     let gaps = [(1, 7), (2, 9), (3, 7)].map(|(keyspace, at)| (KeyspaceId(keyspace), gap(at).into()));
     let size = crate::types::sizes::KeyspaceSize { live_rows: 1, dead_rows: 2, live_bytes: 3, dead_bytes: 4 };
     let standing = Standing {
+        engine: "lsm".into(),
         testimony: Some(Testimony {
             missing: NodeId(3),
             lasts: Duration::from_secs(9),

@@ -1771,9 +1771,13 @@ type NodeStatus struct {
 	Trends *Trends `protobuf:"bytes,30,opt,name=trends,proto3" json:"trends,omitempty"`
 	// The hints that this node keeps as a fallback, for all other nodes. They may be the only copies of acknowledged sloppy writes.
 	// 0 if the node does not answer.
-	OnlyCopies    uint64 `protobuf:"varint,31,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OnlyCopies uint64 `protobuf:"varint,31,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
+	// "lsm" or "sled". Empty if the node did not answer, or runs a release below level 15.
+	Engine string `protobuf:"bytes,32,opt,name=engine,proto3" json:"engine,omitempty"`
+	// Whether anti-entropy has found the node's replicas equal since the last write of `hints_refused`.
+	HintsRefusedRepaired bool `protobuf:"varint,33,opt,name=hints_refused_repaired,json=hintsRefusedRepaired,proto3" json:"hints_refused_repaired,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -2021,6 +2025,20 @@ func (x *NodeStatus) GetOnlyCopies() uint64 {
 		return x.OnlyCopies
 	}
 	return 0
+}
+
+func (x *NodeStatus) GetEngine() string {
+	if x != nil {
+		return x.Engine
+	}
+	return ""
+}
+
+func (x *NodeStatus) GetHintsRefusedRepaired() bool {
+	if x != nil {
+		return x.HintsRefusedRepaired
+	}
+	return false
 }
 
 // Whether a node keeps up with its writes.
@@ -4345,7 +4363,9 @@ type ReplicaView struct {
 	// alive, suspect, down or left.
 	State string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	// The versions that it has, as text for people; "none" if it has none, "?" if it did not answer.
-	Version       string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
+	// Whether this home replica lacks a version that another node has. Not set by releases below level 15.
+	Stale         bool `protobuf:"varint,7,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4422,6 +4442,13 @@ func (x *ReplicaView) GetVersion() string {
 	return ""
 }
 
+func (x *ReplicaView) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
 type ExplainResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace  string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
@@ -4430,6 +4457,8 @@ type ExplainResponse struct {
 	Position      string         `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
 	LayoutVersion uint64         `protobuf:"varint,4,opt,name=layout_version,json=layoutVersion,proto3" json:"layout_version,omitempty"`
 	Replicas      []*ReplicaView `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// If the key is deleted or expired: the earliest time at which it is purged, in milliseconds since 1970. Otherwise 0.
+	PurgeDueMs    uint64 `protobuf:"varint,6,opt,name=purge_due_ms,json=purgeDueMs,proto3" json:"purge_due_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4497,6 +4526,13 @@ func (x *ExplainResponse) GetReplicas() []*ReplicaView {
 		return x.Replicas
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetPurgeDueMs() uint64 {
+	if x != nil {
+		return x.PurgeDueMs
+	}
+	return 0
 }
 
 type HintsRequest struct {
@@ -6057,7 +6093,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"firstAgoMs\x12\x1e\n" +
 	"\vlast_ago_ms\x18\x03 \x01(\x04R\tlastAgoMs\x12\x1a\n" +
 	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x18\n" +
-	"\aproblem\x18\x05 \x01(\tR\aproblem\"\x87\t\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\"\xd5\t\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
@@ -6099,7 +6135,9 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\rfailed_writes\x18\x1d \x01(\v2\x19.quoral.v1.RecentFailuresR\ffailedWrites\x12)\n" +
 	"\x06trends\x18\x1e \x01(\v2\x11.quoral.v1.TrendsR\x06trends\x12\x1f\n" +
 	"\vonly_copies\x18\x1f \x01(\x04R\n" +
-	"onlyCopies\"\xb1\x01\n" +
+	"onlyCopies\x12\x16\n" +
+	"\x06engine\x18  \x01(\tR\x06engine\x124\n" +
+	"\x16hints_refused_repaired\x18! \x01(\bR\x14hintsRefusedRepaired\"\xb1\x01\n" +
 	"\x06Trends\x121\n" +
 	"\bbacklogs\x18\x01 \x03(\v2\x15.quoral.v1.JobBacklogR\bbacklogs\x126\n" +
 	"\vwrite_pause\x18\x02 \x01(\v2\x15.quoral.v1.WritePauseR\n" +
@@ -6334,20 +6372,23 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x0eExplainRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
-	"\x04sort\x18\x03 \x01(\fR\x04sort\"\x92\x01\n" +
+	"\x04sort\x18\x03 \x01(\fR\x04sort\"\xa8\x01\n" +
 	"\vReplicaView\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x12\n" +
 	"\x04role\x18\x04 \x01(\tR\x04role\x12\x14\n" +
 	"\x05state\x18\x05 \x01(\tR\x05state\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xc2\x01\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x12\x14\n" +
+	"\x05stale\x18\a \x01(\bR\x05stale\"\xe4\x01\n" +
 	"\x0fExplainResponse\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x1a\n" +
 	"\bposition\x18\x03 \x01(\tR\bposition\x12%\n" +
 	"\x0elayout_version\x18\x04 \x01(\x04R\rlayoutVersion\x122\n" +
-	"\breplicas\x18\x05 \x03(\v2\x16.quoral.v1.ReplicaViewR\breplicas\"\x0e\n" +
+	"\breplicas\x18\x05 \x03(\v2\x16.quoral.v1.ReplicaViewR\breplicas\x12 \n" +
+	"\fpurge_due_ms\x18\x06 \x01(\x04R\n" +
+	"purgeDueMs\"\x0e\n" +
 	"\fHintsRequest\"\xa3\x03\n" +
 	"\aHintLog\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12\x1f\n" +

@@ -266,7 +266,7 @@ class RecentFailures(_message.Message):
     def __init__(self, count: _Optional[int] = ..., first_ago_ms: _Optional[int] = ..., last_ago_ms: _Optional[int] = ..., keyspace: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes", "trends", "only_copies")
+    __slots__ = ("node_id", "name", "address", "client_address", "zone", "state", "ownership", "hints", "disk_bytes", "durability", "map_version", "hints_delivered", "hints_per_second", "hints_refused", "hints_refusal", "proved_ms", "refill", "damage", "tombstones", "problem", "disk_full", "release", "release_level", "state_for_ms", "finished", "incomplete_partitions", "security", "failed_reads", "failed_writes", "trends", "only_copies", "engine", "hints_refused_repaired")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -298,6 +298,8 @@ class NodeStatus(_message.Message):
     FAILED_WRITES_FIELD_NUMBER: _ClassVar[int]
     TRENDS_FIELD_NUMBER: _ClassVar[int]
     ONLY_COPIES_FIELD_NUMBER: _ClassVar[int]
+    ENGINE_FIELD_NUMBER: _ClassVar[int]
+    HINTS_REFUSED_REPAIRED_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     address: str
@@ -329,7 +331,9 @@ class NodeStatus(_message.Message):
     failed_writes: RecentFailures
     trends: Trends
     only_copies: int
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ..., trends: _Optional[_Union[Trends, _Mapping]] = ..., only_copies: _Optional[int] = ...) -> None: ...
+    engine: str
+    hints_refused_repaired: bool
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., client_address: _Optional[str] = ..., zone: _Optional[str] = ..., state: _Optional[str] = ..., ownership: _Optional[float] = ..., hints: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., durability: _Optional[str] = ..., map_version: _Optional[int] = ..., hints_delivered: _Optional[int] = ..., hints_per_second: _Optional[int] = ..., hints_refused: _Optional[int] = ..., hints_refusal: _Optional[str] = ..., proved_ms: _Optional[int] = ..., refill: _Optional[_Union[Refill, _Mapping]] = ..., damage: _Optional[_Union[Damage, _Mapping]] = ..., tombstones: _Optional[_Union[DueTombstones, _Mapping]] = ..., problem: _Optional[str] = ..., disk_full: bool = ..., release: _Optional[str] = ..., release_level: _Optional[int] = ..., state_for_ms: _Optional[int] = ..., finished: _Optional[_Union[FinishedRequests, _Mapping]] = ..., incomplete_partitions: _Optional[int] = ..., security: _Optional[_Union[NodeSecurity, _Mapping]] = ..., failed_reads: _Optional[_Union[RecentFailures, _Mapping]] = ..., failed_writes: _Optional[_Union[RecentFailures, _Mapping]] = ..., trends: _Optional[_Union[Trends, _Mapping]] = ..., only_copies: _Optional[int] = ..., engine: _Optional[str] = ..., hints_refused_repaired: bool = ...) -> None: ...
 
 class Trends(_message.Message):
     __slots__ = ("backlogs", "write_pause", "disk_forecast")
@@ -744,34 +748,38 @@ class ExplainRequest(_message.Message):
     def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., sort: _Optional[bytes] = ...) -> None: ...
 
 class ReplicaView(_message.Message):
-    __slots__ = ("node_id", "name", "zone", "role", "state", "version")
+    __slots__ = ("node_id", "name", "zone", "role", "state", "version", "stale")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     name: str
     zone: str
     role: str
     state: str
     version: str
-    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., zone: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., version: _Optional[str] = ...) -> None: ...
+    stale: bool
+    def __init__(self, node_id: _Optional[str] = ..., name: _Optional[str] = ..., zone: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., version: _Optional[str] = ..., stale: bool = ...) -> None: ...
 
 class ExplainResponse(_message.Message):
-    __slots__ = ("keyspace", "partition", "position", "layout_version", "replicas")
+    __slots__ = ("keyspace", "partition", "position", "layout_version", "replicas", "purge_due_ms")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    PURGE_DUE_MS_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     partition: int
     position: str
     layout_version: int
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaView]
-    def __init__(self, keyspace: _Optional[str] = ..., partition: _Optional[int] = ..., position: _Optional[str] = ..., layout_version: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaView, _Mapping]]] = ...) -> None: ...
+    purge_due_ms: int
+    def __init__(self, keyspace: _Optional[str] = ..., partition: _Optional[int] = ..., position: _Optional[str] = ..., layout_version: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaView, _Mapping]]] = ..., purge_due_ms: _Optional[int] = ...) -> None: ...
 
 class HintsRequest(_message.Message):
     __slots__ = ()

@@ -94,6 +94,7 @@ export function nodeDetails(data, id) {
     "For peers": node.address,
     "Release": node.release,
     "Durability": node.durability,
+    "Engine": node.engine,
     "Id": node.node_id,
   }).filter(([, value]) => value);
   const rows = jobs.map(({ work, state, done, left, unit, reason, backlog_ms }) =>

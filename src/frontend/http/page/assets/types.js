@@ -54,6 +54,7 @@
  * @property {number} incomplete_partitions
  * @property {string} release
  * @property {string} durability
+ * @property {string | null} engine
  * @property {number | null} proved_ms
  * @property {{trees: number, done: number} | null} refill
  * @property {{waiting: number, unreadable: boolean, lost_ranges: number, ranges_without_copy: number} | null} damage
