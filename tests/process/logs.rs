@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, READY_WITHIN, eventually};
+use crate::cluster::{Cluster, READY_WITHIN, cli, eventually};
 use crate::members::{commit, newcomer, wait_until_staged};
 use crate::repair::metric;
 
@@ -92,4 +92,20 @@ fn a_change_of_the_ring_has_no_line_for_its_steps() {
         between.ok_or(log)
     });
     assert!(!between.contains("new cluster map") && !between.contains("steps="), "{between}");
+}
+
+#[test]
+fn gossip_names_the_members_and_status_their_engines() {
+    let cluster = Cluster::start(2);
+    let node = &cluster.nodes[0];
+    let has = |text: String, expected: &str| if text.contains(expected) { Ok(()) } else { Err(text) };
+    eventually(READY_WITHIN, || has(node.log_text(), "gossip: member changed name=n2 "));
+    assert_eq!(has(node.log_text(), "now=alive was=unknown"), Ok(()));
+
+    let status = || serde_json::from_slice::<Value>(&cli(&[node.client], &["status", "-o", "json"]).0.stdout);
+    let engine = eventually(READY_WITHIN, || {
+        let status = status().map_err(|error| error.to_string())?;
+        status["nodes"][1]["engine"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())
+    });
+    assert_eq!(metric(node, &format!("quoral_storage_info{{engine=\"{engine}\"}}")), Ok(1));
 }

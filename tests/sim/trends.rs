@@ -82,6 +82,34 @@ fn status_estimates_live_and_dead_rows_although_no_node_has_all_of_them() {
     );
 }
 
+#[test]
+fn a_large_partition_key_and_a_rare_large_value_count_and_are_named() {
+    apart!();
+    let mut cluster = cluster_of(4);
+    let node = cluster.hosts[0].name.clone();
+    let (status, top) = run(&mut cluster, |_| {}, async move {
+        let row = |number: u32| proto::PutRequest {
+            sort: number.to_string().into(),
+            value: vec![7; 2_000].into(),
+            ..put("device:7".into())
+        };
+        let photo = proto::PutRequest { value: vec![7; 300_000].into(), ..put("photo".into()) };
+        let small = (0..400).map(|number| put(format!("k{number}")));
+        let puts = small.chain((0..200).map(row)).chain([photo]).map(batch_item::Request::Put);
+        KvClient::new(channel(&node)).batch(batch(puts)).await.expect("written");
+        let status = status_after(node.clone(), 6).await;
+        (
+            status,
+            ClusterClient::new(channel(&node)).top(proto::TopRequest {}).await.expect("a list").into_inner(),
+        )
+    });
+    let size = status.keyspaces[0].size.expect("an estimate");
+    assert!((780_000..860_000).contains(&size.live_bytes), "{size:?}");
+    let keys = Vec::from_iter(top.largest_keys.iter().take(2).map(|large| (&large.key[..], large.rows)));
+    assert_eq!(keys, [(&b"device:7"[..], 200), (b"photo", 1)]);
+    assert_eq!(top.largest_values[0].key, "photo");
+}
+
 /// The longest simulated time of a request, in milliseconds, if it is sent at various points of a pause.
 async fn longest<T>(mut request: impl AsyncFnMut() -> Result<T, tonic::Status>) -> u128 {
     let mut longest = Duration::ZERO;
