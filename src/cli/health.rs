@@ -16,6 +16,7 @@ use super::global::{Global, parse_duration};
 use super::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto;
 use crate::report::sites;
+use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
 
 /// The service that says whether a node takes requests.
@@ -92,7 +93,7 @@ impl HealthArgs {
         }
         // A node that is not ready may still count in quorums. But a restart may be what it needs.
         if self.may_stop && is_unready(client).await {
-            return Ok(status(client).await.ok().as_ref().and_then(risk_of_stop));
+            return Ok(status(client).await.ok().and_then(|status| risk_of_stop(client, &status)));
         }
         let status = status(client).await?;
         let mut problems = Vec::new();
@@ -103,7 +104,7 @@ impl HealthArgs {
                 Err(why)
                     if self.may_stop && node.node_id == status.answered_by && why.exit != Exit::Denied =>
                 {
-                    return Ok(risk_of_stop(&status));
+                    return Ok(risk_of_stop(client, &status));
                 }
                 // A user without the right `monitor` gets no names.
                 Err(why) if node.name.is_empty() => problems.push(format!("{}: {why}", node.node_id)),
@@ -121,7 +122,7 @@ impl HealthArgs {
         if !warnings.is_empty() {
             output::note(format!("health: warning:{warnings}"));
         }
-        Ok(if self.may_stop { risk_of_stop(&status) } else { None })
+        Ok(if self.may_stop { risk_of_stop(client, &status) } else { None })
     }
 }
 
@@ -130,11 +131,27 @@ async fn status(client: &Client) -> Result<proto::StatusResponse, CliError> {
     client.call_cluster(Op::Read, status).await
 }
 
-fn risk_of_stop(status: &proto::StatusResponse) -> Option<String> {
+fn risk_of_stop(client: &Client, status: &proto::StatusResponse) -> Option<String> {
+    warning(status, client.endpoints().len())
+}
+
+fn warning(status: &proto::StatusResponse, endpoints: usize) -> Option<String> {
     if status.routing_only {
         return Some("the quorums were not checked, because this user lacks the right `monitor`".into());
     }
-    [&status.stop_obstacle, &status.stop_warning].into_iter().find(|text| !text.is_empty()).cloned()
+    let node = status.nodes.iter().find(|node| node.node_id == status.answered_by)?;
+    let name = &node.name;
+    let risk = [&status.stop_obstacle, &status.stop_warning].into_iter().find(|text| !text.is_empty());
+    match risk {
+        Some(risk) => Some(risk.clone()),
+        None if !ReleaseLevel::of_wire(node.release_level).brings().judged_stops => {
+            Some(format!("the quorums were not checked, because {name} runs an older release"))
+        }
+        None if endpoints > 1 => {
+            Some(format!("this holds only for {name}. For another node, make that the only endpoint"))
+        }
+        None => None,
+    }
 }
 
 /// The check of `--may-stop`, once, without its warning.
@@ -163,4 +180,20 @@ async fn ask(client: &Client, service: &str, otherwise: &str) -> Result<(), CliE
     };
     let answer = client.call(Op::Read, check).await?;
     if answer.status() == ServingStatus::Serving { Ok(()) } else { Err(CliError::error(otherwise)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_that_was_not_judged_gets_a_warning() {
+        let warning = |release_level, endpoints| {
+            let nodes = vec![proto::NodeStatus { name: "n1".into(), release_level, ..Default::default() }];
+            warning(&proto::StatusResponse { nodes, ..Default::default() }, endpoints).unwrap_or_default()
+        };
+        assert_eq!(warning(15, 1), "");
+        assert!(warning(14, 1).contains("n1 runs an older release"));
+        assert!(warning(15, 3).contains("only for n1"));
+    }
 }

@@ -74,7 +74,7 @@ pub struct Account {
     pub delivered: u64,
     /// How fast hints are delivered to the target.
     pub rate: Rate,
-    /// When a connection first broke with a hint in flight, since the target last took one.
+    /// When a connection first broke with a hint in flight, since the target last answered one.
     lost_since: Option<Mono>,
 }
 
@@ -425,13 +425,14 @@ impl Book {
         }
     }
 
-    /// A refusal changes nothing, because a link that is down refuses too.
+    /// Notes how a hint that was sent has fared. A refusal of the target shows that the link carries it.
     pub fn answered(&mut self, at: Mono, target: NodeId, answer: Answer) {
         let Some(account) = self.accounts.get_mut(&target) else { return };
         match answer {
             Answer::Lost => account.lost_since = account.lost_since.or(Some(at)),
-            Answer::Stored | Answer::StoredForNow | Answer::TooOld => account.lost_since = None,
-            Answer::Refused => {}
+            Answer::Stored | Answer::StoredForNow | Answer::TooOld | Answer::Refused => {
+                account.lost_since = None
+            }
         }
     }
 

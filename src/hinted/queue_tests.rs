@@ -38,7 +38,7 @@ fn hints_are_stalled_while_only_broken_connections_answer() {
     let storage = MemoryStorage::default();
     let mut book = Book::load(&storage, limits()).expect("readable");
     add(&mut book, &storage, NOW, A).expect("kept");
-    let answers = [(0, Answer::Lost), (4, Answer::Refused), (5, Answer::Lost), (6, Answer::Stored)];
+    let answers = [(0, Answer::Lost), (4, Answer::Lost), (5, Answer::Lost), (6, Answer::Refused)];
     let is_stalled = answers.map(|(second, answer)| {
         let at = Mono(second * 1_000_000);
         book.answered(at, A, answer);

@@ -84,14 +84,21 @@ impl<'a> Losses<'a> {
                     let now = group.outcome(partition, from, |_| false);
                     for loss in group.homes(partition).map(|home| of_home(members[&home.id])) {
                         let is_open = !harmful.contains(&loss) && !entry.is_some_and(|own| loss.takes(own));
-                        if is_open && group.outcome(partition, from, |member| loss.takes(member)) != now {
+                        // Fallbacks would answer for all homes of a sloppy keyspace, but without their keys.
+                        let takes_all = || group.homes(partition).all(|home| loss.takes(home));
+                        if is_open
+                            && (group.outcome(partition, from, |member| loss.takes(member)) != now
+                                || takes_all())
+                        {
                             harmful.insert(loss);
                         }
                     }
                 }
             }
-            // A volume has at least as many replicas as each keyspace whose history it takes.
-            for keyspace in group.keyspaces.iter().filter(|keyspace| !keyspace.is_volume()) {
+            // A volume has at least as many replicas as each keyspace whose history it takes. A kept keyspace has no clients.
+            for keyspace in
+                group.keyspaces.iter().filter(|keyspace| !keyspace.is_volume() && !keyspace.is_kept())
+            {
                 harms.extend(harmful.iter().map(|loss| (*loss, keyspace.id)));
             }
         }
@@ -109,11 +116,15 @@ impl<'a> Losses<'a> {
     }
 
     fn do_requests_fail(&self) -> bool {
-        let served = |entry: Option<&Member>| self.map.served(self.situation, entry.map(|member| member.id));
-        self.entries(self.situation)
-            .into_iter()
-            .flat_map(served)
-            .any(|of| of.unreadable > 0 || of.unwritable > 0)
+        let tables = self.map.layout.owners.to_tables(&self.map.keyspaces);
+        let entries = self.entries(self.situation);
+        let fails = |group: &Group<'_>, partition| {
+            let mut outcomes =
+                entries.iter().map(|entry| group.outcome(partition, entry.map(|own| own.id), |_| false));
+            outcomes.any(|outcome| !outcome.reads || !outcome.writes)
+        };
+        let groups = Group::all(self.map, &tables, self.situation);
+        groups.iter().any(|group| self.map.partitions.all().any(|partition| fails(group, partition)))
     }
 
     /// `silent` has the members that count as working, although they have not said what they can do.
@@ -195,7 +206,9 @@ impl<'a> Losses<'a> {
         let advice = match (harms.first(), usize::from(*n)) {
             _ if self.map.plans.change.is_some() => "Look again when the cluster change has ended".to_owned(),
             (Some((Loss::Zone(_), _)), _) => {
-                format!("Spread the nodes over at least {ENOUGH} zones with `quoral cluster zone`")
+                format!(
+                    "Use an odd number of replicas, and at least {ENOUGH} zones: see `quoral cluster zone`"
+                )
             }
             (_, 1) => format!("Keyspace {name} has one replica, so a lost disk loses data: {raise}"),
             (_, ..ENOUGH) => format!("Keyspace {name} needs both its replicas: {raise}"),
@@ -220,7 +233,7 @@ impl<'a> Losses<'a> {
         let steps = [
             step("bring back", |of| of.is_none()),
             step("make room on", |of| of.is_some_and(|of| of.is_disk_full)),
-            step("wait for the data of", |of| of.is_some_and(|of| !of.gaps.is_empty())),
+            step("await or heal the data of", |of| of.is_some_and(|of| !of.gaps.is_empty())),
             (!cuts.is_empty())
                 .then(|| format!("mend the link from {}", some_of(cuts.iter().map(link).collect()))),
         ];
@@ -286,11 +299,15 @@ mod tests {
 
     #[test]
     fn a_cluster_that_has_grown_from_one_node_is_told_to_raise_n() {
-        let grown = ClusterMap { keyspaces: samples::map(1).keyspaces, ..samples::map(3) };
+        let mut grown = ClusterMap { keyspaces: samples::map(1).keyspaces, ..samples::map(3) };
         let advice = "without any one of n1, n2, n3, requests would fail in default. Keyspace default has one replica, so a lost \
                       disk loses data: run `quoral cluster replicas default 3`, and commit the plan";
         assert_eq!(weakness(&grown, "+++"), advice);
         assert!(weakness(&samples::map(1), "+").contains("grow to 3 nodes, run"));
+        grown.keyspaces[0].sloppy = true;
+        assert_eq!(weakness(&grown, "+++"), advice);
+        grown.keyspaces[0].name = "@dropped-1-carts".into();
+        assert_eq!(stop_first(&grown, "+++", &[]), Stop::Safe);
     }
 
     #[test]
@@ -308,7 +325,8 @@ mod tests {
         );
         map.layout.members[2].zone = "b".into();
         assert!(
-            weakness(&map, "+++").starts_with("without zone default, requests would fail in default. Spread")
+            weakness(&map, "+++")
+                .starts_with("without zone default, requests would fail in default. Use an odd")
         );
         map.layout.members[1].zone = "a".into();
         assert!(matches!(survival(&map, "+++"), Survival::Survives(text) if text.ends_with("node or zone")));

@@ -131,6 +131,8 @@ pub struct Brings {
     pub spread_filers: bool,
     /// Whether the cluster map can have requests of nodes, and a hold on them (`src/ring/transition/requests.rs`).
     pub automation: bool,
+    /// Whether a node's status says if it may be stopped (`src/ring/losses.rs`).
+    pub judged_stops: bool,
 }
 
 impl ReleaseLevel {
@@ -203,6 +205,7 @@ impl ReleaseLevel {
             small_trees: level >= 15,
             spread_filers: level >= 15,
             automation: level >= 15,
+            judged_stops: level >= 15,
         }
     }
 }

@@ -368,7 +368,7 @@ async fn junk_on_the_gossip_port_changes_nothing() {
         let status = admin.status(proto::StatusRequest {}).await.expect("status").into_inner();
         let states: Vec<&str> = status.nodes.iter().map(|n| n.state.as_str()).collect();
         assert_eq!(states, ["alive"; 3], "{status:?}");
-        assert!(!node.log_text().contains("Down"), "{}", node.log_tail(20));
+        assert!(!node.log_text().contains("now=down"), "{}", node.log_tail(20));
     }
     check_serves(&mut cluster, "junk datagrams").await;
 }

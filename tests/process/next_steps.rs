@@ -160,3 +160,13 @@ fn each_command_that_a_message_names_exists_with_its_options() {
     }
     assert!(flaws.is_empty(), "{}", flaws.join("\n"));
 }
+
+#[test]
+fn the_http_port_takes_the_header_of_a_load_balancer() {
+    let cluster = Cluster::start(1);
+    let request =
+        "PROXY TCP4 10.0.0.7 10.0.0.1 50000 7402\r\nGET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    let mut line = String::new();
+    BufReader::new(send(cluster.nodes[0].http, request.as_bytes())).read_line(&mut line).expect("an answer");
+    assert_eq!(line, "HTTP/1.1 200 OK\r\n");
+}

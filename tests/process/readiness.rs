@@ -149,6 +149,26 @@ async fn a_replacement_ends_although_the_new_node_loses_its_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check full runs it"]
+async fn a_reload_lifts_the_limit_of_a_join() {
+    let cluster = Cluster::start(3);
+    let all = cluster.all_clients();
+    put_all(all[0], 5_000).await;
+    let mut fourth = newcomer(&cluster, "n4", "00000000000000a4");
+    let join = format!("join = [\"{}\"]\n", cluster.nodes[0].peer);
+    // At this rate the join would take several minutes.
+    fourth.configure("", &format!("{join}[repair]\nrate_bytes = 1024\n"));
+    fourth.start();
+    wait_until_staged(&all, "n4");
+    begin_change(all[0]).await;
+    fourth.wait_ready();
+    says(&all, &["status"], &["a cluster change is in progress"]);
+    fourth.configure("", &join);
+    fourth.signal(rustix::process::Signal::HUP);
+    says(&all, &["transfers"], &["Nothing moves."]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: ./check full runs it"]
 async fn a_removal_names_the_keyspace_that_it_waits_for_and_the_way_out() {
     let mut cluster = Cluster::start(4);
     let rest = cluster.clients(&[0, 1, 2]);

@@ -1,6 +1,7 @@
 //! `explain` marks a stale replica, and says when a tombstone is due.
 
 use quoral::proto::cluster_client::ClusterClient;
+use quoral::proto::delete_request::Acks;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{DeleteRequest, ExplainRequest, ExplainResponse, PutRequest};
 
@@ -30,7 +31,7 @@ fn a_replica_that_has_missed_a_write_is_stale_and_a_tombstone_has_its_time() {
     let answer = explain(stage);
     assert_eq!((stale(&answer), answer.purge_due_ms), (vec!["n3"], 0));
 
-    let delete = DeleteRequest { key: "k".into(), w: 3, ..Default::default() };
+    let delete = DeleteRequest { key: "k".into(), acks: Some(Acks::W(3)), ..Default::default() };
     let delete =
         stage.operator.run(&mut stage.cluster, async { KvClient::new(channel(1)).delete(delete).await });
     delete.expect("all replicas answer");

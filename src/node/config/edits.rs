@@ -41,6 +41,12 @@ fn remedy(key: &str, config: &Config) -> String {
         "bootstrap.cluster" | "bootstrap.partitions" => {
             "a cluster keeps this from its first start, so restore a backup into a new one".into()
         }
+        "bootstrap.nodes" => {
+            "restart the node for new addresses. Anything else in that list needs `quoral cluster`".into()
+        }
+        "node.data_dir" => {
+            "stop the node, move its data there, and start it. On an empty directory it is refilled".into()
+        }
         "storage.engine" => "a data directory keeps its engine, so refill the node on an empty one".into(),
         _ => "restart the node".into(),
     }
@@ -103,9 +109,11 @@ mod tests {
         edited.repair.rate_bytes = 1_024;
         edited.node.zone = "rack4".into();
         edited.limits.value_bytes = 7;
+        edited.node.data_dir = "/data".into();
         assert_eq!(edited.reloaded_since(&usual()), ["repair.rate_bytes = 1024"]);
         let ignored = [
             "the new node.zone has no effect yet: run `quoral cluster zone a rack4`, and commit the plan",
+            "the new node.data_dir has no effect yet: stop the node, move its data there, and start it. On an empty directory it is refilled",
             "the new limits.value_bytes has no effect yet: restart the node",
         ];
         assert_eq!(edited.ignored_since(&usual()), ignored);

@@ -179,9 +179,6 @@ impl Runner {
         {
             self.hints.book().delivered(now, self.target);
         }
-        if let Event::Answered(_, answer) = event {
-            self.hints.book().answered(now, self.target, answer);
-        }
         let mut effects = Vec::new();
         self.machine.step(now, event, &mut effects);
         for effect in effects {
@@ -290,8 +287,9 @@ impl Runner {
             .get(&seq)
             .is_some_and(|hint| hint.stands_in && self.hints.may_lose_copy(self.target, &hint.storage_key));
         let events = self.events.clone();
-        let metrics = self.hints.metrics.clone();
-        let sent = self.links.ask_then(self.target, request, None, move |heard| {
+        let (hints, target) = (self.hints.clone(), self.target);
+        let sent = self.links.ask_then(target, request, None, move |heard| {
+            let metrics = &hints.metrics;
             metrics.hints_sent_bytes.inc_by(u64::try_from(heard.bytes).unwrap_or(0));
             let answer = match heard.answer {
                 Ok(StoreAnswer::Stored { .. }) if must_stay => Answer::StoredForNow,
@@ -308,6 +306,7 @@ impl Runner {
                 }
                 Err(NoAnswer::Lost) => Answer::Lost,
             };
+            hints.book().answered(hints.clock.mono(), target, answer);
             let _ = events.send(answered(answer));
         });
         if sent.is_err() {

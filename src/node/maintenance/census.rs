@@ -35,7 +35,6 @@ use crate::telemetry::top::largest::Largest;
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId, TreeId};
 use crate::types::limits::{SAMPLE_BYTES, SAMPLE_ROWS, SURVEY_BUSY_BYTES, SURVEY_IDLE_BYTES};
-use crate::types::policy::LEDGER;
 use crate::types::sizes::{Holding, Holdings, KeyspaceSize};
 use crate::types::time::Mono;
 
@@ -190,7 +189,7 @@ impl Census {
             let homes = map.partitions.all().filter(|partition| is_home(map, group[0], *partition, self.me));
             let homes = Arc::new(Vec::from_iter(homes));
             for of in group {
-                let is_internal = of.is_volume() || of.name == LEDGER;
+                let is_internal = of.is_internal();
                 counts.insert(of.id, Count { homes: homes.clone(), is_internal, ..Count::default() });
             }
         }

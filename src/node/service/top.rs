@@ -38,7 +38,8 @@ pub(super) async fn of_cluster(coordinator: &Coordinator, mut largest: Largest) 
             Err(error) => missing.push((node, error.to_string())),
         }
     }
-    largest.retain(|subject| exists(subject.keyspace));
+    // A keyspace may have been dropped since its keys were read.
+    largest.retain(|subject| map.keyspace_by_id(subject.keyspace).is_some_and(|of| !of.is_internal()));
     largest.rank(TOP_ROWS);
     TopView { report: all.ranked(TOP_ROWS, TOP_ROWS), largest, missing, map }.into()
 }
