@@ -73,10 +73,11 @@ impl Pace {
         Pace { rate, rested: Mono(0), has_large_pages: false }
     }
 
-    /// Rests that have begun keep their length.
+    /// Another rate forgives the rests that are left.
     pub fn set_rate(&mut self, rate: Option<u64>) {
-        self.rate = rate;
-        self.has_large_pages &= rate.is_none();
+        if rate != self.rate {
+            *self = Pace::new(rate);
+        }
     }
 
     /// The most bytes of a page.

@@ -82,7 +82,6 @@ pub mod stamp_cache;
 pub mod stamp_ceilings;
 pub mod stamp_warm_up;
 pub mod stored;
-pub mod survey;
 pub mod sweep;
 pub mod transfer;
 pub mod unfiled;

@@ -96,7 +96,7 @@ impl Handicaps {
 }
 
 /// What a member can do in one keyspace.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 struct Replica<'a> {
     is_up: bool,
     has_room: bool,
@@ -132,6 +132,7 @@ pub(super) struct Group<'a> {
 
 impl<'a> Group<'a> {
     pub fn all(map: &'a ClusterMap, tables: &'a [Table], situation: &'a Situation) -> Vec<Group<'a>> {
+        let with_gaps = Vec::from_iter(situation.working.values().filter(|of| !of.gaps.is_empty()));
         let mut groups = BTreeMap::new();
         for (number, table) in tables.iter().enumerate() {
             for keyspace in table.keyspaces.keys().filter_map(|id| map.keyspace_by_id(*id)) {
@@ -143,18 +144,14 @@ impl<'a> Group<'a> {
                         gap: handicaps.and_then(|of| of.gaps.get(&keyspace.id)).map(|gap| &**gap),
                     }
                 };
-                let replicas = Vec::from_iter(map.layout.members.iter().map(replica));
+                let gaps = Vec::from_iter(with_gaps.iter().map(|of| of.gaps.get(&keyspace.id)));
                 let next = map.plans.change.as_ref().and_then(|change| change.quorums.get(&keyspace.id));
                 let rules =
                     (keyspace.r, keyspace.w, next, keyspace.sloppy, keyspace.conflicts == Conflicts::Cas);
-                let group =
-                    groups.entry((number, rules, replicas)).or_insert_with_key(|(_, _, replicas)| Group {
-                        map,
-                        table,
-                        cuts: &situation.cuts,
-                        replicas: replicas.clone(),
-                        keyspaces: Vec::new(),
-                    });
+                let group = groups.entry((number, rules, gaps)).or_insert_with(|| {
+                    let replicas = map.layout.members.iter().map(replica).collect();
+                    Group { map, table, cuts: &situation.cuts, replicas, keyspaces: Vec::new() }
+                });
                 group.keyspaces.push(keyspace);
             }
         }

@@ -91,7 +91,7 @@ fn the_words_of_other_tools_lead_to_ours() {
         ("cluster nodes", "`quoral status`"),
         ("scan --table-name t", "--keyspace NAME"),
         ("get a --prefix", "`quoral scan KEY --prefix TEXT`"),
-        ("keyspace update carts --n 5", "`quoral cluster replicas NAME N`"),
+        ("keyspace create carts --rf 5", "`quoral cluster replicas NAME N`"),
         ("keyspace update carts --conflicts cas", "`quoral dump`"),
         ("put a 1 --ex 10", "--ttl TIME"),
         ("-o json set a 1", "'set'; `quoral put KEY VALUE`"),

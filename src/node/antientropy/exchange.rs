@@ -4,7 +4,6 @@
 //! them, and has the records that differ fetched and sent (`pages.rs`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -24,6 +23,7 @@ use crate::antientropy::tree::{Salt, TreeNode};
 use crate::machine::Machine as _;
 use crate::node::admission::Admission;
 use crate::node::host::env::CommitMode;
+use crate::node::host::setting::Setting;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::links::Links;
 use crate::ring::transition::owners_version::OwnersVersion;
@@ -97,17 +97,11 @@ pub struct ExchangeParts {
     /// Where long work runs.
     pub mode: CommitMode,
     /// `repair.rate_bytes`.
-    pub rate: Arc<AtomicU64>,
+    pub rate: Setting<u64>,
     /// The greatest age of a record that may still be stored. An older one might bring back a purged key.
     pub message_age: Duration,
     /// The exchanges of a change of the nodes or of a refill that may move records at a time. Hundreds of them compare their sums at once.
     pub movers: Arc<Semaphore>,
-}
-
-impl ExchangeParts {
-    pub(super) fn rate(&self) -> u64 {
-        self.rate.load(Ordering::Relaxed)
-    }
 }
 
 impl ExchangeParts {
@@ -166,10 +160,9 @@ impl Talk<'_> {
             metrics.workers.backlog(Work::AntiEntropy, Backlog::of(behind.unwrap_or_default()));
         }
         let of_all_sections = bytes.saturating_mul(self.sections as u64);
-        let rest = pace::rest(self.parts.rate(), of_all_sections, behind.is_some(), admission.is_busy());
-        if !rest.is_zero() {
-            tokio::time::sleep(rest).await;
-        }
+        let rate = self.parts.rate.get();
+        let rest = pace::rest(rate, of_all_sections, behind.is_some(), admission.is_busy());
+        self.parts.rate.rest(rest, rate).await;
     }
 
     /// Makes a tree equal on both nodes, except for new writes and for the records that the result counts.
@@ -205,7 +198,7 @@ impl Talk<'_> {
         // A node that copies partitions already works on several trees at once. A configured `repair.rate_bytes` asks for a slow repair.
         // Below format level 14, large leaves are compared from a cache, which has room for only two of them.
         matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_))
-            && self.parts.rate() == REPAIR_RATE_DEFAULT
+            && self.parts.rate.get() == REPAIR_RATE_DEFAULT
             && self.has_leaf_ranges()
     }
 

@@ -103,7 +103,7 @@ impl Talk<'_> {
         left: &mut LeftOut,
     ) -> Result<Fetched, Broken> {
         let mut fetched = Fetched::new();
-        let mut most = pace::page_records(self.parts.rate());
+        let mut most = pace::page_records(self.parts.rate.get());
         while !wanted.is_empty() {
             let mut asked: Vec<_> = wanted.drain(..most.min(wanted.len())).collect();
             let of_nodes = asked.chunk_by(|one, next| one.0 == next.0);
@@ -126,7 +126,7 @@ impl Talk<'_> {
             let count = asked.len();
             asked.retain(|(_, key)| !came.contains(key));
             // The peer looks for all keys that are asked for, even if only a few large records fit into its answer.
-            most = (2 * came.len()).max(most / 2).clamp(1, pace::page_records(self.parts.rate()));
+            most = (2 * came.len()).max(most / 2).clamp(1, pace::page_records(self.parts.rate.get()));
             if page.more && asked.len() < count {
                 asked.append(&mut wanted);
                 wanted = asked;
@@ -215,7 +215,7 @@ impl Talk<'_> {
     /// The own records of the first keys, and the number of these keys. A damaged record is left out, and is healed by another job.
     async fn own_page(&self, storage_keys: &[Vec<u8>]) -> (Vec<OwnRecord>, usize) {
         // Many nodes may send to the same peer at once, and its queue of writes must have room for all their pages.
-        let most = pace::page_records(self.parts.rate()).div_ceil(self.sections);
+        let most = pace::page_records(self.parts.rate.get()).div_ceil(self.sections);
         let storage_keys = storage_keys[..most.min(storage_keys.len())].to_vec();
         let page = self.parts.trees.committer.read_in_background(move |_, storage| {
             let mut page = Vec::new();

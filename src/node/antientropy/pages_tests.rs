@@ -12,6 +12,7 @@ use crate::node::antientropy::exchange::ExchangeParts;
 use crate::node::antientropy::own::OwnTrees;
 use crate::node::config::LimitsConfig;
 use crate::node::host::env::CommitMode;
+use crate::node::host::setting::Setting;
 use crate::node::peers::samples::{SampleNode, node};
 use crate::replica::stored;
 use crate::ring::samples;
@@ -48,7 +49,7 @@ fn exchange_parts(storage: Arc<dyn Storage>) -> ExchangeParts {
         admission,
         metrics,
         mode,
-        rate: Arc::new(u64::MAX.into()),
+        rate: Setting::new(u64::MAX),
         message_age: AGE,
         movers,
     }

@@ -14,7 +14,7 @@
 //!
 //! While the node runs, `log_pace.rs` limits how often a problem that lasts is logged, and `progress.rs` says how far its start
 //! has come. `request_loop.rs` drives the state machines of many requests in one task. `budget.rs` shares an amount of memory among tasks.
-//! `hook.rs` runs a program that the configuration names.
+//! `hook.rs` runs a program that the configuration names, and `setting.rs` holds a value that a reload may change.
 //!
 //! Caveats:
 //! - A copy of a data directory can't be told from the original here. The other nodes find out
@@ -31,5 +31,6 @@ pub mod log_pace;
 pub mod owner;
 pub mod progress;
 pub mod request_loop;
+pub mod setting;
 pub mod tasks;
 pub mod trace;

@@ -20,6 +20,7 @@ use crate::node::consensus::Consensus;
 use crate::node::consensus::driver::RunningKey;
 use crate::node::hinted::Hints;
 use crate::node::host::env::{Clock, ClusterClock, Env};
+use crate::node::host::setting::Setting;
 use crate::node::host::tasks::Tasks;
 use crate::node::maintenance::census::Census;
 use crate::node::maintenance::indexes::Indexer;
@@ -144,7 +145,7 @@ impl Core {
             admission: self.admission.clone(),
             metrics: self.metrics.clone(),
             mode: self.env.commit,
-            rate: Arc::new(config.repair.rate_bytes.into()),
+            rate: Setting::new(config.repair.rate_bytes),
             message_age: self.message_age,
             movers: Arc::new(Semaphore::new(TRANSFERS)),
         };

@@ -14,8 +14,8 @@ pub async fn follow(node: &NodeService, mut reloads: watch::Receiver<Config>) {
         node.coordinator.admission.set_requests_limit(limits.requests_in_flight);
         node.coordinator.request_ids_max.store(limits.request_ids, Ordering::Relaxed);
         node.coordinator.hints.book().set_room(hints.target_bytes, hints.total_bytes, hints.disk_percent);
-        node.standing.repairs.parts.rate.store(repair.rate_bytes, Ordering::Relaxed);
-        node.standing.disk.set_limit(repair.transfer_rate_bytes);
+        node.standing.repairs.parts.rate.set(repair.rate_bytes);
+        node.standing.disk.limit.set(repair.transfer_rate_bytes);
     }
     std::future::pending().await
 }

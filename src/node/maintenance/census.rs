@@ -2,7 +2,7 @@
 //!
 //! The Merkle trees count the records of each region. A sample gives the share of dead ones and the size of a row
 //! (`src/replica/sample.rs`). It is spread over the regions by their counts, so a huge partition key gets its weight.
-//! The survey (`src/replica/survey.rs`) takes longer, but finds the true bytes and the largest keys.
+//! The survey (`src/node/maintenance/survey.rs`) takes longer, but finds the true bytes and the largest keys.
 //!
 //! Invariants:
 //! 1. A round samples less than twice [`SAMPLE_ROWS`] rows, and surveys about [`SURVEY_IDLE_BYTES`] at most, whatever the number and
@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::survey::{Outline, Survey};
 use crate::antientropy::forest::Forest;
 use crate::antientropy::tree::{REGION_BITS, Region, Sum, TreeNode};
 use crate::dynamodb::table::Table;
@@ -27,7 +28,6 @@ use crate::node::admission::Admission;
 use crate::node::host::env::{Clock, CommitMode};
 use crate::node::store::Committer;
 use crate::replica::sample::Sample;
-use crate::replica::survey::{Outline, Survey};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{is_home, with_same_homes};
 use crate::telemetry::metrics::Metrics;

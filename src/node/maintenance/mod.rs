@@ -44,5 +44,6 @@ pub mod keyspaces;
 pub mod lost;
 pub mod request_ids;
 pub mod scrub;
+mod survey;
 pub mod tombstones;
 pub mod transactions;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::node::host::setting::Setting;
 use crate::node::store::Committer;
 use crate::rebalance::speed::Speed;
 use crate::ring::layout::ClusterMap;
@@ -24,7 +25,7 @@ pub struct OwnDisk {
     /// How fast copies arrive on the disk.
     speed: Mutex<Speed>,
     /// The speed that the configuration allows, if it sets a limit.
-    limit: Mutex<Option<u64>>,
+    pub limit: Setting<Option<u64>>,
     /// The nodes that have asked this one to become members.
     newcomers: Mutex<BTreeMap<NodeId, DiskSpace>>,
 }
@@ -36,17 +37,9 @@ impl OwnDisk {
             committer,
             waits_for_room: AtomicBool::new(false),
             speed: Mutex::default(),
-            limit: Mutex::new(limit),
+            limit: Setting::new(limit),
             newcomers: Mutex::default(),
         }
-    }
-
-    pub fn limit(&self) -> Option<u64> {
-        *self.limit.lock()
-    }
-
-    pub fn set_limit(&self, limit: Option<u64>) {
-        *self.limit.lock() = limit;
     }
 
     /// A transfer begins with a page.
@@ -97,7 +90,7 @@ impl OwnDisk {
             space: self.committer.storage().disk_space(),
             waits_for_room: self.waits_for_room.load(Ordering::Relaxed),
             is_full: self.committer.check_room(0).is_err(),
-            speed: speed.or(self.limit().map(|limit| limit.min(TRANSFER_SPEED))),
+            speed: speed.or(self.limit.get().map(|limit| limit.min(TRANSFER_SPEED))),
             newcomers: self.newcomers.lock().clone(),
         }
     }

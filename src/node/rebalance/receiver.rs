@@ -166,18 +166,17 @@ impl ReceiverParts {
         };
         self.metrics.repair.bytes.inc_by(bytes);
         let mut effects = Vec::new();
+        let limit = self.disk.limit.get();
         self.with_pace(|pace| pace.step(self.clock.mono(), event, &mut effects));
         for pace::Effect::Rest(rest) in effects {
-            if !rest.is_zero() {
-                tokio::time::sleep(rest).await;
-            }
+            self.disk.limit.rest(rest, limit).await;
         }
         (outcome, bytes)
     }
 
     fn with_pace<T>(&self, f: impl FnOnce(&mut Pace) -> T) -> T {
         let mut pace = self.pace.lock();
-        pace.set_rate(self.disk.limit());
+        pace.set_rate(self.disk.limit.get());
         f(&mut pace)
     }
 

@@ -49,6 +49,8 @@ use crate::types::time::{Mono, WallMs};
 
 /// How long an operator's request waits for another node.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Gossip clears a suspicion sooner than this, if its datagrams arrive.
+const UNHEARD_AFTER: Duration = Duration::from_secs(5);
 
 impl NodeService {
     pub(super) fn me(&self) -> NodeId {
@@ -272,7 +274,10 @@ impl ClusterHandler for NodeService {
                     view.state_for = view.state_for.max(Duration::from_millis(now.0.saturating_sub(lost.0)));
                 }
                 if let Some(standing) = standing.nodes.remove(&member.id) {
-                    if view.problem.is_empty() && view.state == "down" {
+                    if view.problem.is_empty()
+                        && matches!(&*view.state, "suspect" | "down")
+                        && view.state_for >= UNHEARD_AFTER
+                    {
                         let address = &member.address;
                         view.problem = format!(
                             "answers over TCP, but gossip does not hear it. If this lasts, open UDP in both directions at {address}"

@@ -11,7 +11,7 @@ use crate::node::config::{Checked, Config};
 use crate::proto::liveness::PONG_WARNINGS;
 
 /// The log shows what a reload has done, whatever its level is.
-const RELOADS: &str = "quoral::cli::reload";
+const RELOADS: &str = "quoral::cli::serve::settings";
 
 /// Returns the configuration, and the events that it wants in the log. The error is a text for people.
 pub fn read(path: &Path) -> Result<(Checked, Targets), String> {
@@ -44,17 +44,17 @@ impl Reloader {
         let (Checked { config, .. }, levels) = match read(&self.path) {
             Ok(read) => read,
             Err(problem) => {
-                return tracing::error!(target: RELOADS, %problem, "SIGHUP: the configuration is wrong, so nothing has changed");
+                return tracing::error!(target: "quoral::cli::serve::settings", %problem, "SIGHUP: the configuration is wrong, so nothing has changed");
             }
         };
         // This fails only when the process has no log any more.
         let _ = self.levels.reload(levels);
         let before = self.node.send_replace(config.clone());
         for warning in config.ignored_since(started) {
-            tracing::warn!(target: RELOADS, "SIGHUP: {warning}");
+            tracing::warn!(target: "quoral::cli::serve::settings", "SIGHUP: {warning}");
         }
         let applied = config.reloaded_since(&before);
         let applied = if applied.is_empty() { "nothing".to_owned() } else { applied.join(", ") };
-        tracing::info!(target: RELOADS, "SIGHUP: the configuration was read again; applied: {applied}");
+        tracing::info!(target: "quoral::cli::serve::settings", "SIGHUP: the configuration was read again; applied: {applied}");
     }
 }

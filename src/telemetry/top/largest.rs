@@ -1,4 +1,4 @@
-//! The largest partition keys and rows, as `src/replica/survey.rs` finds them.
+//! The largest partition keys and rows, as `src/node/maintenance/survey.rs` finds them.
 //!
 //! Nodes send each other these types in `postcard`, so a change of them needs a new peer request.
 

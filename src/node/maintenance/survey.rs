@@ -35,7 +35,7 @@ const TREE_COST: u64 = 4 << 10;
 pub struct Outline {
     pub root: Sum,
     pub rows: u64,
-    /// See [`super::sample::Sample::typical_bytes`].
+    /// See [`crate::replica::sample::Sample::typical_bytes`].
     pub typical_bytes: u64,
     /// Whether its keys may be listed among the largest. Those of internal keyspaces mean nothing to users.
     pub is_listed: bool,
