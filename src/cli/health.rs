@@ -111,11 +111,11 @@ impl HealthArgs {
                 Err(why) => problems.push(format!("{}: {why}", node.name)),
             }
         }
+        if self.may_stop && !status.stop_obstacle.is_empty() {
+            problems.insert(0, printable(&status.stop_obstacle));
+        }
         if !problems.is_empty() {
             return Err(CliError::error(problems.join("; ")));
-        }
-        if self.may_stop && !status.stop_obstacle.is_empty() {
-            return Err(CliError::error(printable(&status.stop_obstacle)));
         }
         // A lost site must not fail the check, or the nodes that are left could not be restarted.
         let warnings = sites::warnings(&status);

@@ -185,9 +185,10 @@ impl<'a> Losses<'a> {
         };
         let losses: BTreeSet<String> = harms.iter().map(name).collect();
         let any = if losses.len() > 1 { "any one of " } else { "" };
-        let keyspaces = self.keyspaces(harms).iter().map(|keyspace| keyspace.name.clone()).collect();
+        let keyspaces = Vec::from_iter(self.keyspaces(harms).iter().map(|keyspace| keyspace.name.clone()));
+        let noun = if keyspaces.len() > 1 { "keyspaces" } else { "keyspace" };
         format!(
-            "without {any}{}, requests would fail in {}",
+            "without {any}{}, requests would fail in {noun} {}",
             some_of(Vec::from_iter(losses)),
             some_of(keyspaces)
         )
@@ -199,21 +200,21 @@ impl<'a> Losses<'a> {
 
     /// `harms` must not be empty. The advice is for the first of their keyspaces.
     fn lasting_text(&self, harms: &Harms<'_>) -> String {
-        let Keyspace { name, n, r, w, .. } = self.keyspaces(harms)[0];
+        let Keyspace { name, n, .. } = self.keyspaces(harms)[0];
+        let majority = n / 2 + 1;
         let nodes = self.map.layout.members.len();
         let grow = if nodes < ENOUGH { format!("grow to {ENOUGH} nodes, ") } else { String::new() };
         let raise = format!("{grow}run `quoral cluster replicas {name} {ENOUGH}`, and commit the plan");
         let advice = match (harms.first(), usize::from(*n)) {
             _ if self.map.plans.change.is_some() => "Look again when the cluster change has ended".to_owned(),
             (Some((Loss::Zone(_), _)), _) => {
-                format!(
-                    "Use an odd number of replicas, and at least {ENOUGH} zones: see `quoral cluster zone`"
-                )
+                let odd = if n % 2 == 0 { ", and use an odd number of replicas" } else { "" };
+                format!("Spread the nodes over at least {ENOUGH} zones with `quoral cluster zone`{odd}")
             }
             (_, 1) => format!("Keyspace {name} has one replica, so a lost disk loses data: {raise}"),
             (_, ..ENOUGH) => format!("Keyspace {name} needs both its replicas: {raise}"),
             _ => format!(
-                "Keyspace {name} needs all its replicas, with r = {r} and w = {w}: lower that with `quoral keyspace update`"
+                "Keyspace {name} needs all its replicas: run `quoral keyspace update {name} --r {majority} --w {majority}`"
             ),
         };
         format!("{}. {advice}", self.harm_text(harms))
@@ -271,7 +272,7 @@ mod tests {
     fn a_stop_is_harmful_while_the_others_lack_a_quorum() {
         let map = samples::map(3);
         let harmful =
-            |first: &str| Stop::Harmful(format!("without n1, requests would fail in default: first {first}"));
+            |first: &str| Stop::Harmful(format!("without n1, requests would fail in keyspace default: first {first}"));
         assert_eq!(stop_first(&map, "+++", &[]), Stop::Safe);
         assert_eq!(stop_first(&map, "++-", &[]), harmful("bring back n3"));
         assert_eq!(stop_first(&map, "+f+", &[]), harmful("make room on n2"));
@@ -294,13 +295,13 @@ mod tests {
         let mut map = samples::map(3);
         map.keyspaces[0].w = 3;
         let Stop::Warning(text) = stop_first(&map, "+++", &[]) else { panic!("no warning") };
-        assert!(text.contains("needs all its replicas, with r = 2 and w = 3"), "{text}");
+        assert!(text.contains("`quoral keyspace update default --r 2 --w 2`"), "{text}");
     }
 
     #[test]
     fn a_cluster_that_has_grown_from_one_node_is_told_to_raise_n() {
         let mut grown = ClusterMap { keyspaces: samples::map(1).keyspaces, ..samples::map(3) };
-        let advice = "without any one of n1, n2, n3, requests would fail in default. Keyspace default has one replica, so a lost \
+        let advice = "without any one of n1, n2, n3, requests would fail in keyspace default. Keyspace default has one replica, so a lost \
                       disk loses data: run `quoral cluster replicas default 3`, and commit the plan";
         assert_eq!(weakness(&grown, "+++"), advice);
         assert!(weakness(&samples::map(1), "+").contains("grow to 3 nodes, run"));
@@ -321,12 +322,12 @@ mod tests {
         assert_eq!(survival(&map, "+--"), Survival::Failing);
         assert_eq!(
             weakness(&map, "++-"),
-            "without any one of n1, n2, requests would fail in default: first bring back n3"
+            "without any one of n1, n2, requests would fail in keyspace default: first bring back n3"
         );
         map.layout.members[2].zone = "b".into();
         assert!(
             weakness(&map, "+++")
-                .starts_with("without zone default, requests would fail in default. Use an odd")
+                .starts_with("without zone default, requests would fail in keyspace default. Spread")
         );
         map.layout.members[1].zone = "a".into();
         assert!(matches!(survival(&map, "+++"), Survival::Survives(text) if text.ends_with("node or zone")));

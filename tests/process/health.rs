@@ -27,7 +27,7 @@ fn health_tells_a_first_start_from_a_node_that_serves_and_names_who_is_away() {
     let (created, _) = cli(&[cluster.nodes[0].client], &["keyspace", "create", "pairs", "--n", "2"]);
     assert!(created.status.success(), "{}", said(&created));
     let (code, text) = health(&cluster.nodes[0], &["--may-stop", "--wait", "20s"]);
-    assert!(code == Some(0) && text.contains("warning: without n1, requests would fail in pairs"), "{text}");
+    assert!(code == Some(0) && text.contains("warning: without n1, requests would fail in keyspace pairs"), "{text}");
 
     cluster.nodes[2].kill();
     assert_eq!(health(&cluster.nodes[0], &[]).0, Some(0));
@@ -35,5 +35,7 @@ fn health_tells_a_first_start_from_a_node_that_serves_and_names_who_is_away() {
         let (code, text) = health(&cluster.nodes[0], &[check]);
         assert!(code == Some(5) && text.contains("n3: "), "{text}");
     }
+    let (_, text) = health(&cluster.nodes[0], &["--may-stop"]);
+    assert!(text.contains("would fail in keyspace default: first bring back n3"), "{text}");
     assert_eq!(health(&cluster.nodes[2], &["--may-stop"]).0, Some(0), "it is away already");
 }
