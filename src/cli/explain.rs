@@ -115,7 +115,9 @@ fn to_text(key: &Key, answer: &proto::ExplainResponse) -> String {
         let due = WallMs(answer.purge_due_ms).utc();
         text += &columns::wrap(
             columns::WIDTH,
-            &format!("the key is deleted or expired. Its tombstone is due to be purged at {due}, if all replicas have it"),
+            &format!(
+                "the key is deleted or expired. Its tombstone is due to be purged at {due}, if all replicas have it"
+            ),
         );
     }
     text

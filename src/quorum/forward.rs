@@ -35,6 +35,9 @@ pub enum Patience {
     AllTheTime,
     /// The node may be silent for half of the time that is left, or for [`TRIPS`] round trips if that is longer.
     HalfOfIt,
+    /// The same with four fifths of the time, for a write that queues behind transactions. Between regions these take about a second
+    /// each, and a write that is sent again has lost its place.
+    MostOfIt,
     /// The node may be silent for half of the time that is left, but at most for [`A_WHILE_MS`]. The write is
     /// sloppy, so fallbacks can take it.
     AWhile,
@@ -157,7 +160,7 @@ impl Forward {
     pub fn may_pass_over(&self, is_silent: impl Fn(NodeId) -> bool) -> bool {
         match self.patience {
             Patience::AllTheTime => false,
-            Patience::HalfOfIt => self.left.iter().any(|node| !is_silent(*node)),
+            Patience::HalfOfIt | Patience::MostOfIt => self.left.iter().any(|node| !is_silent(*node)),
             Patience::AWhile => true,
         }
     }
@@ -183,6 +186,7 @@ impl Forward {
         let wait_ms = match self.patience {
             Patience::AllTheTime => left_ms,
             Patience::HalfOfIt => (left_ms / 2).max(TRIPS * self.distance_ms).min(left_ms),
+            Patience::MostOfIt => (left_ms / 5 * 4).max(TRIPS * self.distance_ms).min(left_ms),
             Patience::AWhile => (left_ms / 2).min(A_WHILE_MS + 4 * self.distance_ms),
         };
         // If another node may be asked later, this node must have stopped working on the write by then.
@@ -215,7 +219,9 @@ impl Machine for Forward {
             }
             Event::Silent | Event::PassedOver => {
                 let asked = self.asked.expect("only a node that was asked can be silent");
-                if event == Event::PassedOver && self.patience == Patience::HalfOfIt {
+                if event == Event::PassedOver
+                    && matches!(self.patience, Patience::HalfOfIt | Patience::MostOfIt)
+                {
                     self.left.push_back(asked);
                 }
                 if self.patience != Patience::AllTheTime {

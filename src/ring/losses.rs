@@ -271,8 +271,9 @@ mod tests {
     #[test]
     fn a_stop_is_harmful_while_the_others_lack_a_quorum() {
         let map = samples::map(3);
-        let harmful =
-            |first: &str| Stop::Harmful(format!("without n1, requests would fail in keyspace default: first {first}"));
+        let harmful = |first: &str| {
+            Stop::Harmful(format!("without n1, requests would fail in keyspace default: first {first}"))
+        };
         assert_eq!(stop_first(&map, "+++", &[]), Stop::Safe);
         assert_eq!(stop_first(&map, "++-", &[]), harmful("bring back n3"));
         assert_eq!(stop_first(&map, "+f+", &[]), harmful("make room on n2"));

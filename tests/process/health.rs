@@ -27,7 +27,10 @@ fn health_tells_a_first_start_from_a_node_that_serves_and_names_who_is_away() {
     let (created, _) = cli(&[cluster.nodes[0].client], &["keyspace", "create", "pairs", "--n", "2"]);
     assert!(created.status.success(), "{}", said(&created));
     let (code, text) = health(&cluster.nodes[0], &["--may-stop", "--wait", "20s"]);
-    assert!(code == Some(0) && text.contains("warning: without n1, requests would fail in keyspace pairs"), "{text}");
+    assert!(
+        code == Some(0) && text.contains("warning: without n1, requests would fail in keyspace pairs"),
+        "{text}"
+    );
 
     cluster.nodes[2].kill();
     assert_eq!(health(&cluster.nodes[0], &[]).0, Some(0));

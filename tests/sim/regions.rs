@@ -1,7 +1,7 @@
 //! One cluster across three regions: how many round trips a request takes, and that no writer starves.
 
 use quoral::proto::kv_client::KvClient;
-use quoral::proto::{PutRequest, ScanRequest};
+use quoral::proto::{PutRequest, ScanRequest, TransactAction, TransactRequest, transact_action};
 
 use crate::cas::client::KEYSPACE;
 use crate::cas::history::{Action, Answer, Request};
@@ -99,6 +99,35 @@ fn no_writer_of_a_shared_counter_starves() {
         assert_eq!(record.cas().expect("a version").receipts.pinned(), 0);
     }
     stage.judge().unwrap_or_else(|story| panic!("{story}"));
+}
+
+#[test]
+fn transactions_of_three_regions_on_the_same_keys_take_turns() {
+    apart!();
+    let mut stage = stage(3, WORLD);
+    for pair in 0..4 {
+        let action = |key: &str| TransactAction {
+            key: format!("{key}{pair}").into(),
+            kind: Some(transact_action::Kind::Delete(Default::default())),
+            ..Default::default()
+        };
+        let actions = vec![action("a"), action("b")];
+        let request =
+            TransactRequest { keyspace: KEYSPACE.into(), actions, timeout_ms: 5_000, ..Default::default() };
+        let until_ms = stage.cluster.now_ms() + 15_000;
+        stage.spawn([0, 1, 2].map(|node| {
+            let request = request.clone();
+            async move {
+                let mut kv = KvClient::new(channel(node));
+                while now_ms() < until_ms {
+                    kv.transact(request.clone())
+                        .await
+                        .unwrap_or_else(|why| panic!("through n{}: {why}", node + 1));
+                }
+            }
+        }));
+        stage.join();
+    }
 }
 
 #[test]

@@ -158,7 +158,9 @@ impl Consensus {
             next_arrival = Arrival::Guest;
         }
         let distance = self.links.distances().farthest(&homes);
-        let mut machine = Forward::new(Plan { homes, deadline, patience: Patience::HalfOfIt, distance });
+        let queues_far_away = matches!(command, Command::Hold { waits: true, .. }) && !distance.is_zero();
+        let patience = if queues_far_away { Patience::MostOfIt } else { Patience::HalfOfIt };
+        let mut machine = Forward::new(Plan { homes, deadline, patience, distance });
         let mut refusals = Refusals::default();
         let mut effects = Vec::new();
         let mut event = Event::Start;
