@@ -115,7 +115,7 @@ fn transactions_of_three_regions_on_the_same_keys_take_turns() {
         let request =
             TransactRequest { keyspace: KEYSPACE.into(), actions, timeout_ms: 5_000, ..Default::default() };
         let until_ms = stage.cluster.now_ms() + 15_000;
-        stage.spawn([0, 1, 2].map(|node| {
+        stage.spawn([0, 0, 1, 2].map(|node| {
             let request = request.clone();
             async move {
                 let mut kv = KvClient::new(channel(node));
@@ -160,12 +160,15 @@ fn the_cluster_map_outlasts_the_largest_zone() {
 fn a_node_is_ready_only_when_the_far_nodes_have_a_link_to_it() {
     apart!();
     let mut stage = stage(3, WORLD);
-    stage.cluster.crash(0, Cluster::LOSES_ALL, false);
-    stage.wait_out(Stage::unconnected).expect("the links break");
-    stage.cluster.bounce(0);
-    let began_ms = stage.cluster.now_ms();
-    while !stage.operator.unready(&mut stage.cluster, &[0]).is_empty() {
-        assert!(stage.cluster.now_ms() < began_ms + 4_000, "it does not become ready");
+    // The others try to connect at their own pace, so the node returns at various points of it.
+    for away_ms in (2_000..2_800).step_by(100) {
+        stage.cluster.crash(0, Cluster::LOSES_ALL, false);
+        stage.cluster.run_for(away_ms);
+        stage.cluster.bounce(0);
+        let began_ms = stage.cluster.now_ms();
+        while !stage.operator.unready(&mut stage.cluster, &[0]).is_empty() {
+            assert!(stage.cluster.now_ms() < began_ms + 4_000, "it does not become ready");
+        }
+        assert_eq!(stage.unconnected(), None, "after {away_ms} ms");
     }
-    assert_eq!(stage.unconnected(), None);
 }
