@@ -283,7 +283,8 @@ mod tests {
     #[test]
     fn a_node_may_be_stopped_for_its_own_faults() {
         let map = samples::map(3);
-        assert_eq!(stop_first(&map, "f++", &[(1, 2), (2, 1)]), Stop::Safe);
+        assert_eq!(stop_first(&map, "f++", &[]), Stop::Safe);
+        assert_eq!(stop_first(&map, "+++", &[(1, 2), (2, 1)]), Stop::Safe);
         let unknown =
             Losses { map: &map, situation: &situation("+++", &[(1, 2)]) }.stop(NodeId(1), &[NodeId(2)]);
         assert_eq!(unknown, Stop::Warning("n1 does not reach n2, so it can't tell".into()));
@@ -315,6 +316,7 @@ mod tests {
     #[test]
     fn the_next_loss_is_named() {
         let mut map = samples::map(3);
+        map.layout.members.iter_mut().for_each(|member| member.zone = "default".into());
         let survival = |map: &ClusterMap, nodes| Losses { map, situation: &situation(nodes, &[]) }.survival();
         assert_eq!(
             survival(&map, "+++"),
