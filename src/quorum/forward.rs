@@ -36,7 +36,8 @@ pub enum Patience {
     /// The node may be silent for half of the time that is left, or for [`TRIPS`] round trips if that is longer.
     HalfOfIt,
     /// The same with four fifths of the time, for a write that queues behind transactions. Between regions these take about a second
-    /// each, and a write that is sent again has lost its place.
+    /// each, and a write that is sent again has lost its place. The price: after a node that answers pings but is stuck, too little
+    /// time may be left for the next one.
     MostOfIt,
     /// The node may be silent for half of the time that is left, but at most for [`A_WHILE_MS`]. The write is
     /// sloppy, so fallbacks can take it.

@@ -85,7 +85,10 @@ impl<'a> Losses<'a> {
                     for loss in group.homes(partition).map(|home| of_home(members[&home.id])) {
                         let is_open = !harmful.contains(&loss) && !entry.is_some_and(|own| loss.takes(own));
                         // Fallbacks would answer for all homes of a sloppy keyspace, but without their keys.
-                        let takes_all = || group.homes(partition).all(|home| loss.takes(home));
+                        let up =
+                            || group.homes(partition).filter(|home| situation.working.contains_key(&home.id));
+                        let takes_all =
+                            || now.reads && up().next().is_some() && up().all(|home| loss.takes(home));
                         if is_open
                             && (group.outcome(partition, from, |member| loss.takes(member)) != now
                                 || takes_all())
@@ -124,7 +127,8 @@ impl<'a> Losses<'a> {
             outcomes.any(|outcome| !outcome.reads || !outcome.writes)
         };
         let groups = Group::all(self.map, &tables, self.situation);
-        groups.iter().any(|group| self.map.partitions.all().any(|partition| fails(group, partition)))
+        let mut of_clients = groups.iter().filter(|group| !group.keyspaces.iter().all(|of| of.is_kept()));
+        of_clients.any(|group| self.map.partitions.all().any(|partition| fails(group, partition)))
     }
 
     /// `silent` has the members that count as working, although they have not said what they can do.
@@ -310,7 +314,15 @@ mod tests {
         grown.keyspaces[0].sloppy = true;
         assert_eq!(weakness(&grown, "+++"), advice);
         grown.keyspaces[0].name = "@dropped-1-carts".into();
-        assert_eq!(stop_first(&grown, "+++", &[]), Stop::Safe);
+        grown.keyspaces[0].sloppy = false;
+        assert_eq!(stop_first(&grown, "++-", &[]), Stop::Safe);
+    }
+
+    #[test]
+    fn the_last_home_of_a_sloppy_key_is_needed() {
+        let mut map = samples::map(5);
+        map.keyspaces[0].sloppy = true;
+        assert!(weakness(&map, "+++--").ends_with("first bring back n4, n5"));
     }
 
     #[test]

@@ -45,7 +45,7 @@ fn remedy(key: &str, config: &Config) -> String {
             "restart the node for new addresses. Anything else in that list needs `quoral cluster`".into()
         }
         "node.data_dir" => {
-            "stop the node, move its data there, and start it. On an empty directory it is refilled".into()
+            "stop the node, move its data there, and start it. On an empty directory it is refilled from other replicas".into()
         }
         "storage.engine" => "a data directory keeps its engine, so refill the node on an empty one".into(),
         _ => "restart the node".into(),
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(edited.reloaded_since(&usual()), ["repair.rate_bytes = 1024"]);
         let ignored = [
             "the new node.zone has no effect yet: run `quoral cluster zone a rack4`, and commit the plan",
-            "the new node.data_dir has no effect yet: stop the node, move its data there, and start it. On an empty directory it is refilled",
+            "the new node.data_dir has no effect yet: stop the node, move its data there, and start it. On an empty directory it is refilled from other replicas",
             "the new limits.value_bytes has no effect yet: restart the node",
         ];
         assert_eq!(edited.ignored_since(&usual()), ignored);
