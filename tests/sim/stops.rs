@@ -42,7 +42,11 @@ fn play(seed: u64) -> bool {
             0 | 1 => Deed::Begin(NetFault::Cut(vec![(hosts[0], hosts[1])])),
             2 => Deed::Begin(NetFault::OneWay(vec![(hosts[0], hosts[1])])),
             3 if hosts[0] != stopped => Deed::Fail(hosts[0], HostFault::Crash { silent: true }),
-            _ => Deed::Fail(hosts[0], HostFault::FullDisk { spare: 0 }),
+            _ => {
+                // Without a reserve, as a real disk has it, a node could not know that it is full.
+                cluster.hosts[hosts[0]].storage.set_reserve(1 << 10);
+                Deed::Fail(hosts[0], HostFault::FullDisk { spare: 0 })
+            }
         };
         Plan::new(seed, vec![(0, deed)]).act(cluster);
     }
