@@ -92,7 +92,7 @@ pub struct Missed {
     pub hints: u64,
     /// Why no hint was stored for the last of these writes.
     pub why: NoHint,
-    /// When that was.
+    /// The time of the last of these writes.
     pub at: WallMs,
     /// Whether the reason was already logged since the target last had all its hints.
     is_told: bool,

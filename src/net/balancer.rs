@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::transport::Connection;
 use super::wrong_port::FIRST_BYTES_WITHIN;
 
-/// By the protocol, a header fits into the smallest segment of TCP. Longer reads bypass the buffer of this size.
+/// The size of the read buffer. The PROXY protocol is designed so that a header fits into the smallest TCP segment, of 536 bytes.
 const HEADER_BYTES: usize = 536;
 
 /// Returns the connection without its header, and the client that the header has named. `None` if the connection has failed.

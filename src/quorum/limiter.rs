@@ -55,7 +55,7 @@ impl Limiter {
         Limiter { limit: most, most }
     }
 
-    /// With another upper bound, the limit begins anew.
+    /// Sets the upper bound of the limit. A changed bound resets the limiter, which forgets what it has measured.
     pub fn set_most(&mut self, most: usize) {
         if most != self.most {
             *self = Limiter::new(most);

@@ -73,7 +73,7 @@ impl Pace {
         Pace { rate, rested: Mono(0), has_large_pages: false }
     }
 
-    /// Another rate forgives the rests that are left.
+    /// Sets the limit in bytes per second. A changed limit cancels the pauses that were computed from the old one.
     pub fn set_rate(&mut self, rate: Option<u64>) {
         if rate != self.rate {
             *self = Pace::new(rate);

@@ -151,7 +151,7 @@ impl<'a> Losses<'a> {
         }
     }
 
-    /// Names the most urgent weakness: that of a node before that of a zone.
+    /// Whether the cluster survives the loss of any one node or zone. If both would be fatal, the result names the node.
     pub fn survival(&self) -> Survival {
         let zones: BTreeSet<&str> = self.map.layout.members.iter().map(|member| &*member.zone).collect();
         let mut harms = vec![self.harms(|home| Loss::Node(home.id))];

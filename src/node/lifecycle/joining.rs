@@ -25,8 +25,8 @@ use crate::types::ids::NodeId;
 /// How often the answers are judged while none of them changes. Some decisions depend on the time.
 const TICK: Duration = Duration::from_millis(250);
 /// If no other node has reached this one for so long, it reports that it is not ready, and logs an error.
-/// Connections end and begin again, and the first ones take a moment. After its start, a node that one other
-/// reaches waits as long for the links of all. If one is missing then, the fault may be at its other end.
+/// Connections end and begin again, and the first ones take a moment. A starting node also waits at most this long
+/// for all other nodes to connect. Then one connection is enough, because the fault may be at the missing nodes.
 const OUT_OF_REACH: Duration = Duration::from_secs(5);
 /// How often the own address is looked up while no other node reaches this one.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
