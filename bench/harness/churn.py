@@ -19,7 +19,7 @@ from .run import Run
 from .soak import total
 
 # The offset of each interface's port.
-PORTS = {"lww": 0, "redis": 3, "dynamodb": 4, "transactions": 0, "cassandra": 0}
+PORTS = {"lww": 0, "cas": 0, "redis": 3, "dynamodb": 4, "transactions": 0, "cassandra": 0}
 # The figures that are printed and drawn, by their titles.
 FIELDS = {
     "requests/s": "per_second",

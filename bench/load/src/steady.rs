@@ -33,6 +33,8 @@ const LATENCY_MAX_MICROS: u64 = 3_600_000_000;
 enum Interface {
     /// Quoral's Rust client with its default settings, in the keyspace "default".
     Lww,
+    /// The same client and requests in the keyspace "cas".
+    Cas,
     /// `SETEX` and `DEL`, with a connection for each request in flight.
     Redis,
     /// `PutItem` and `DeleteItem`, with a connection for each request in flight.
@@ -147,7 +149,11 @@ impl Steady {
         Ok(match self.interface {
             Interface::Lww => {
                 let keyspace = keyspace(System::QuoralDefault).await?;
-                endpoints.map(|_| Client::Lww(keyspace.clone())).collect()
+                endpoints.map(|_| Client::Grpc(keyspace.clone())).collect()
+            }
+            Interface::Cas => {
+                let keyspace = keyspace(System::QuoralCas).await?;
+                endpoints.map(|_| Client::Grpc(keyspace.clone())).collect()
             }
             Interface::Transactions => {
                 let keyspace = keyspace(System::QuoralCas).await?;
@@ -221,7 +227,7 @@ impl Worker {
 }
 
 enum Client {
-    Lww(Keyspace),
+    Grpc(Keyspace),
     Redis(MultiplexedConnection),
     Dynamodb(Box<Dynamodb>),
     Transactions(Keyspace),
@@ -232,8 +238,8 @@ impl Client {
     async fn put(&mut self, key: String, value_bytes: usize, ttl: Option<Duration>) -> Result<()> {
         let bytes = value(key.as_bytes(), value_bytes);
         match (self, ttl) {
-            (Client::Lww(keyspace), Some(ttl)) => drop(keyspace.put(key, bytes).ttl(ttl).await?),
-            (Client::Lww(keyspace), None) => drop(keyspace.put(key, bytes).await?),
+            (Client::Grpc(keyspace), Some(ttl)) => drop(keyspace.put(key, bytes).ttl(ttl).await?),
+            (Client::Grpc(keyspace), None) => drop(keyspace.put(key, bytes).await?),
             (Client::Redis(connection), Some(ttl)) => {
                 redis::cmd("SETEX")
                     .arg(key)
@@ -266,7 +272,7 @@ impl Client {
 
     async fn delete(&mut self, key: String) -> Result<()> {
         match self {
-            Client::Lww(keyspace) => drop(keyspace.delete(key).await?),
+            Client::Grpc(keyspace) => drop(keyspace.delete(key).await?),
             Client::Redis(connection) => redis::cmd("DEL").arg(key).exec_async(connection).await?,
             Client::Dynamodb(dynamodb) => dynamodb.delete(&key).await?,
             Client::Transactions(keyspace) => {
