@@ -25,6 +25,8 @@ from .run import Run, in_turns
 CONNECTIONS = 50
 KEYSPACE = "cas"
 WARMUP_SECONDS = 1
+# A turn of redis-benchmark aims at so many times its length, so that it rarely ends too early and must be repeated.
+TURN_MARGIN = 1.2
 
 
 class Row(NamedTuple):
@@ -113,7 +115,12 @@ class Load:
             return sum(processes.values()) / max(count / rates[each] for each, count in processes.items())
 
         # redis-benchmark sends a number of requests, so each run tells how many the next one needs.
-        return send(send(send(1_000) * WARMUP_SECONDS) * self.seconds)
+        rate = send(send(1_000) * WARMUP_SECONDS)
+        while True:
+            requests = rate * self.seconds * TURN_MARGIN
+            rate = send(requests)
+            if requests / rate >= self.seconds:
+                return rate
 
     def script(self, row: Row, ports: Sequence[int], waits: bool) -> float:
         numbers = random.choices(range(1 if row.is_hot else self.cluster.keys), k=2 * self.cluster.keys)
@@ -157,10 +164,11 @@ class Load:
         }
 
 
-def compare(load: Load, row: Row, rounds: int) -> None:
+def compare(load: Load, row: Row, rounds: int, only: Sequence[str] = ()) -> dict[str, list[float]]:
+    """Returns the rates of each side's turns. `only` chooses some of the sides."""
     sides = load.sides(row)
-    rates: dict[str, list[float]] = {name: [] for name in sides}
-    for name in in_turns(list(sides), rounds):
+    rates: dict[str, list[float]] = {name: [] for name in only or sides}
+    for name in in_turns(list(rates), rounds):
         with load.cluster.paused() if name.startswith("Redis") else contextlib.nullcontext():
             rates[name].append(sides[name]())
         print(f"{row!s:22} {name:17} {rates[name][-1]:8.0f}/s")
@@ -170,10 +178,23 @@ def compare(load: Load, row: Row, rounds: int) -> None:
         if own in rates and other in rates:
             ratios = [a / b for a, b in zip(rates[own], rates[other])]
             print(f"=> {row}, {own} ÷ {other}: {spread(ratios, 2)}")
+    return rates
 
 
 def spread(values: Sequence[float], digits: int) -> str:
     return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
+
+
+@contextlib.contextmanager
+def filled_servers(run: Run, binary: str) -> Iterator[Load]:
+    with run.cluster(binary, 3) as cluster, durable_redis(cluster.folder, run.port + 40):
+        cluster.redis_keyspace = KEYSPACE
+        cluster.start_all()
+        cluster.create_cas_keyspace()
+        load = Load(cluster, run.port + 40, run.seconds or 2, run.value_bytes or 100)
+        load.fill()
+        cluster.settle(30)
+        yield load
 
 
 def measure(run: Run) -> None:
@@ -181,12 +202,6 @@ def measure(run: Run) -> None:
         sys.exit("bench: this event needs Redis 7.2 or later on the PATH: run `source .ci/tools; need redis-server`")
     print(subprocess.check_output(["redis-server", "--version"], text=True), end="")
     for binary in run.each_binary():
-        with run.cluster(binary, 3) as cluster, durable_redis(cluster.folder, run.port + 40):
-            cluster.redis_keyspace = KEYSPACE
-            cluster.start_all()
-            cluster.create_cas_keyspace()
-            load = Load(cluster, run.port + 40, run.seconds or 2, run.value_bytes or 100)
-            load.fill()
-            cluster.settle(30)
+        with filled_servers(run, binary) as load:
             for row in ROWS:
                 compare(load, row, run.rounds or 3)
