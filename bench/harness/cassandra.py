@@ -29,6 +29,7 @@ HEAP_GIB = 4
 WINDOW_SECONDS = 15
 # The JVMs are warm when neither the gain of the rate nor the compilers' share of the processor time is above this.
 FLAT = 0.03
+NOT_WARM = "NOT WARM"
 
 # These are the options of Cassandra's jvm-server.options, jvm17-server.options and cassandra-env.sh, which are not on
 # Maven Central. Left out are JMX, the log of the collector, and what happens when the heap is full.
@@ -102,6 +103,12 @@ ROWS = {
     "YCSB E": Row("ycsb-e"),
     "put if absent": Row("put-if", "new", "quoral-cas"),
 }
+
+
+class Comparison(NamedTuple):
+    # The turns of each row, for the sides "Quoral" and "Cassandra".
+    rows: dict[str, dict[str, list[Figures]]]
+    is_warm: bool
 
 
 def install(folder: Path) -> Path:
@@ -186,10 +193,11 @@ def running_cassandra(run: Run, commit_log: str) -> Iterator[Cassandra]:
         yield cassandra
 
 
-def fill(cluster: Cluster, system: str) -> None:
+def fill(cluster: Cluster, system: str, rows: Sequence[Row]) -> None:
     print(f"{system}: writing the keys", flush=True)
     output(cluster.load("fill", system))
-    output(cluster.load("fill", system, "--ycsb"))
+    if any(row.operation.startswith("ycsb") for row in rows):
+        output(cluster.load("fill", system, "--ycsb"))
 
 
 def gain(rates: Sequence[float]) -> float:
@@ -201,14 +209,14 @@ def compilers_share(used: Usage) -> float:
     return sum(spent for (_, name), spent in used.threads.items() if "Compiler" in name) / used.seconds
 
 
-def warm_up(cassandra: Cassandra, seconds_max: int) -> str:
+def warm_up(cassandra: Cassandra, rows: Sequence[Row], seconds_max: int) -> str:
     """Sends the load of all rows at once until the rate is flat. Returns a sentence about how it has ended."""
     rates: list[float] = []
     options = ["cassandra", "--warmup", 0, "--seconds", WINDOW_SECONDS, "--in-flight", 64 // len(ROWS)]
     for seconds in range(WINDOW_SECONDS, seconds_max + 1, WINDOW_SECONDS):
         before = cassandra.usage()
         with contextlib.ExitStack() as undo:
-            loads = [cassandra.load("measure", r.operation, *options, "--pattern", r.pattern) for r in ROWS.values()]
+            loads = [cassandra.load("measure", r.operation, *options, "--pattern", r.pattern) for r in rows]
             for load in loads:
                 undo.callback(load.kill)
             rates.append(sum(json.loads(output(load))["per_second"] for load in loads))
@@ -216,7 +224,7 @@ def warm_up(cassandra: Cassandra, seconds_max: int) -> str:
         print(f"warm-up, {seconds:3} s {rates[-1]:6}/s  compilers {compiling:.1%} of the processor time", flush=True)
         if gain(rates) <= FLAT and compiling <= FLAT:
             return f"Cassandra's rate was flat after a warm-up of {seconds} s"
-    return f"NOT WARM: the warm-up has hit its cap of {seconds_max} s, so Cassandra's figures may be too low"
+    return f"{NOT_WARM}: the warm-up has hit its cap of {seconds_max} s, so Cassandra's figures may be too low"
 
 
 def take_turn(cluster: Cluster, title: str, system: str, row: Row, seconds: int) -> Figures:
@@ -225,7 +233,9 @@ def take_turn(cluster: Cluster, title: str, system: str, row: Row, seconds: int)
     return figures | {"memory_mib": statistics.mean(map(cluster.memory, cluster.first)) / 1024}
 
 
-def compare_row(quoral: Cluster, cassandra: Cassandra, title: str, rounds: int, seconds: int) -> None:
+def compare_row(
+    quoral: Cluster, cassandra: Cassandra, title: str, rounds: int, seconds: int
+) -> dict[str, list[Figures]]:
     """Cassandra never stands still, because its nodes would then take each other for dead."""
     row = ROWS[title]
     turns: dict[str, list[Figures]] = {"Quoral": [], "Cassandra": []}
@@ -244,21 +254,23 @@ def compare_row(quoral: Cluster, cassandra: Cassandra, title: str, rounds: int, 
     for name, figures in turns.items():
         if failed := sum(turn["errors"] + turn["unmet"] for turn in figures):
             print(f"=> {title}: {failed} requests or conditions have FAILED in {name}")
+    return turns
 
 
-def measure(run: Run, commit_log: str, warmup_max: int) -> None:
+def measure(run: Run, commit_log: str, warmup_max: int, titles: Sequence[str] = tuple(ROWS)) -> Comparison:
+    rows = [ROWS[title] for title in titles]
     print(f"Cassandra {VERSION} with commitlog_sync: {commit_log}. Ratios are Quoral ÷ Cassandra.", flush=True)
     with running_cassandra(run, commit_log) as cassandra, run.cluster("now", 3) as quoral:
         cassandra.favour_compilers(15)
-        fill(cassandra, "cassandra")
-        verdict = warm_up(cassandra, warmup_max)
+        fill(cassandra, "cassandra", rows)
+        verdict = warm_up(cassandra, rows, warmup_max)
         cassandra.favour_compilers(0)
         print(verdict, flush=True)
         quoral.start_all()
         with quoral.turn():
             quoral.create_cas_keyspace()
-            fill(quoral, "quoral-default")
+            fill(quoral, "quoral-default", rows)
             quoral.settle(30)
-        for title in ROWS:
-            compare_row(quoral, cassandra, title, run.rounds or 3, run.seconds or 4)
+        turns = {title: compare_row(quoral, cassandra, title, run.rounds or 3, run.seconds or 4) for title in titles}
         print(f"=> {verdict}")
+    return Comparison(turns, is_warm=not verdict.startswith(NOT_WARM))

@@ -188,7 +188,7 @@ def send(server: Server, request: Request, keys: int, seconds: int) -> Figures:
     return {"per_second": sum(counts) / max(micros) * 1e6, "server_cpu_us": cpu_seconds / sum(counts) * 1e6}
 
 
-def take_turns(run: Run, title: str, sides: dict[str, tuple[Server, Request, int]]) -> None:
+def take_turns(run: Run, title: str, sides: dict[str, tuple[Server, Request, int]]) -> dict[str, list[Figures]]:
     """Compares the first side with each other one. The third field of a side is its number of keys."""
     turns: dict[str, list[Figures]] = {name: [] for name in sides}
     for name in in_turns(list(sides), run.rounds or 4):
@@ -203,6 +203,7 @@ def take_turns(run: Run, title: str, sides: dict[str, tuple[Server, Request, int
     first, *others = sides
     for other in others:
         compare(title, {name: turns[name] for name in (first, other)}, FIELDS)
+    return turns
 
 
 def measure_items(run: Run) -> None:

@@ -20,12 +20,8 @@ from .run import Run
 
 # The caches are those that a node chooses under a limit of 1 GiB. No real limit is set, so that a peak above it can be
 # measured.
-VARIABLES = {
-    "QUORAL_STORAGE_CACHE_BYTES": "128MiB",
-    "QUORAL_STORAGE_STAMP_CACHE_BYTES": "64MiB",
-    "QUORAL_LIMITS_VALUE_BYTES": "16MiB",
-    "QUORAL_HTTP_API": "true",
-}
+CACHES = {"QUORAL_STORAGE_CACHE_BYTES": "128MiB", "QUORAL_STORAGE_STAMP_CACHE_BYTES": "64MiB"}
+VARIABLES = CACHES | {"QUORAL_LIMITS_VALUE_BYTES": "16MiB", "QUORAL_HTTP_API": "true"}
 READERS = 16
 
 

@@ -13,11 +13,11 @@ import statistics
 import sys
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from . import dynamodb
-from .cluster import Cluster, output
+from .cluster import Cluster, Figures, output
 from .dynamodb import KEY, TABLE, Request, Server
 from .run import Run
 
@@ -51,21 +51,29 @@ def fill(cluster: Cluster, server: Server) -> None:
     output(cluster.command("load", rows, "--keyspace", "default"))
 
 
+def costs(run: Run, binary: str, nodes: int, titles: Sequence[str]) -> dict[str, list[Figures]]:
+    """Returns the turns of each of these requests, on a new cluster of this size."""
+    turns = {}
+    with run.cluster(binary, nodes) as cluster:
+        cluster.zones = ZONES
+        cluster.variables |= SMALL_CACHES
+        fill(cluster, dynamodb.start(cluster))
+        for title in titles:
+            offset, request = requests()[title]
+            server = Server([cluster.address(node, offset) for node in cluster.first], cluster.pids)
+            dynamodb.send(server, request, cluster.keys, 1)
+            turns[title] = [dynamodb.send(server, request, cluster.keys, run.seconds or 2) for _ in range(3)]
+            cpu_us = statistics.median(turn["server_cpu_us"] for turn in turns[title])
+            print(f"=> {title} on {nodes} nodes: CPU {cpu_us:.0f} µs")
+    return turns
+
+
 def measure_costs(run: Run) -> None:
     if not shutil.which("wrk"):
         sys.exit("bench: there is no program 'wrk'")
     for binary in run.each_binary():
         for nodes in SIZES:
-            with run.cluster(binary, nodes) as cluster:
-                cluster.zones = ZONES
-                cluster.variables |= SMALL_CACHES
-                fill(cluster, dynamodb.start(cluster))
-                for title, (offset, request) in requests().items():
-                    server = Server([cluster.address(node, offset) for node in cluster.first], cluster.pids)
-                    dynamodb.send(server, request, cluster.keys, 1)
-                    turns = [dynamodb.send(server, request, cluster.keys, run.seconds or 2) for _ in range(3)]
-                    cpu_us = statistics.median(turn["server_cpu_us"] for turn in turns)
-                    print(f"=> {title} on {nodes} nodes: CPU {cpu_us:.0f} µs")
+            costs(run, binary, nodes, list(requests()))
 
 
 def put_and_get(cluster: Cluster, node: int) -> tuple[float, bool]:
