@@ -49,8 +49,30 @@ pub(super) fn may_wait() -> bool {
     STATE.get() == State::MayWait
 }
 
-/// Whether the attempt of this thread has failed. The result of the present job is then worthless.
-pub(super) fn has_failed() -> bool {
+/// A job must wait for the disk, so the commit thread must carry it out.
+pub(super) struct MustWait;
+
+/// Does the work of one job. If the attempt fails meanwhile, the result is worthless, and is dropped. Outside of an attempt this never fails.
+pub(super) fn job<T>(work: impl FnOnce() -> T) -> Result<T, MustWait> {
+    if has_failed() {
+        return Err(MustWait);
+    }
+    let result = work();
+    if has_failed() { Err(MustWait) } else { Ok(result) }
+}
+
+/// The same for work that reports success only if it is complete. That success stands, because the work must not be done twice.
+pub(super) fn whole_or_not<T, E>(work: impl FnOnce() -> Result<T, E>) -> Result<Result<T, E>, MustWait> {
+    if has_failed() {
+        return Err(MustWait);
+    }
+    match work() {
+        Err(_) if has_failed() => Err(MustWait),
+        result => Ok(result),
+    }
+}
+
+fn has_failed() -> bool {
     STATE.get() == State::Failed
 }
 

@@ -3,7 +3,7 @@
 //! Each job reads, merges and writes before the next one begins. So two writes to one key can't overwrite each other. Votes that follow
 //! each other and have nothing in common are carried out as one job (`vote_batch.rs`).
 
-use super::attempt;
+use super::attempt::{self, MustWait};
 use super::job::{Done, EarlyResults, Job, copy_cause, dropped_keyspace, refuse, stamp_of};
 use super::syncs::FailsOnPanic;
 use super::vote_batch::VoteBatch;
@@ -54,10 +54,10 @@ impl Writer {
         }
         let _guard = FailsOnPanic(self);
         let mut group = Group { number: self.unsynced.lock().begin_group(), ..Group::default() };
-        match self.follow_stamps(jobs) {
-            Ok(()) => self.run_jobs(jobs, &mut group),
-            Err(_) if attempt::has_failed() => {}
-            Err(cause) => jobs.drain(..).for_each(|job| refuse(job, cause.clone())),
+        match attempt::whole_or_not(|| self.follow_stamps(jobs)) {
+            Ok(Ok(())) => self.run_jobs(jobs, &mut group),
+            Ok(Err(cause)) => jobs.drain(..).for_each(|job| refuse(job, cause.clone())),
+            Err(MustWait) => {}
         }
         let clock_bound = {
             let _in_order = self.order.lock();
@@ -92,10 +92,13 @@ impl Writer {
                 refuse(job, Cause::UnknownKeyspace(format!("id {id}, dropped")));
                 continue;
             }
-            if !votes.has_room_for(&job) {
+            // The jobs keep their order, so none may pass one that must wait.
+            let mut must_wait = !remaining.is_empty();
+            if !must_wait && !votes.has_room_for(&job) {
                 self.answer_votes(&mut votes, group);
+                must_wait = !votes.is_empty();
             }
-            if attempt::has_failed() {
+            if must_wait {
                 remaining.push(job);
                 continue;
             }
@@ -125,10 +128,9 @@ impl Writer {
             Job::Accept(vote, done) => votes.add_version(vote, done),
             Job::Mint(write, .., done) if write.is_outdated(self.clock.mono()) => done(Err(Cause::NotBegun)),
             Job::Mint(write, on_made, done) => {
-                let minted = self.mint(&write);
-                if attempt::has_failed() {
+                let Ok(minted) = attempt::job(|| self.mint(&write)) else {
                     return Some(Job::Mint(write, on_made, done));
-                }
+                };
                 if let Ok(minted) = &minted
                     && self.may_leave_early(&write, minted)
                 {
@@ -137,13 +139,13 @@ impl Writer {
                 }
                 group.add(minted, done);
             }
-            Job::Apply(incoming, done) => match self.apply(&incoming) {
-                _ if attempt::has_failed() => return Some(Job::Apply(incoming, done)),
-                applied => group.add(applied, done),
+            Job::Apply(incoming, done) => match attempt::job(|| self.apply(&incoming)) {
+                Ok(applied) => group.add(applied, done),
+                Err(MustWait) => return Some(Job::Apply(incoming, done)),
             },
-            Job::Write(batch, done) => match self.write_own_state(&batch) {
-                _ if attempt::has_failed() => return Some(Job::Write(batch, done)),
-                written => group.add(written, done),
+            Job::Write(batch, done) => match attempt::job(|| self.write_own_state(&batch)) {
+                Ok(written) => group.add(written, done),
+                Err(MustWait) => return Some(Job::Write(batch, done)),
             },
             Job::Adopt(consents, done) => group.add(self.adopt(&consents), done),
             Job::BoundPromises(promises, done) => group.add(self.bound_promises(&promises), done),

@@ -40,6 +40,11 @@ impl VoteBatch {
         }
     }
 
+    /// Whether all votes were given.
+    pub fn is_empty(&self) -> bool {
+        self.offers.is_empty() && self.versions.is_empty()
+    }
+
     /// The votes that were not given, as jobs again.
     pub fn into_jobs(self) -> impl Iterator<Item = Job> {
         let offers =
@@ -111,12 +116,11 @@ fn together_or_alone<A, V>(
     asked: &mut Vec<A>,
     vote: impl Fn(&[A]) -> Result<Vec<V>, Cause>,
 ) -> Option<Results<V>> {
-    if asked.is_empty() || attempt::has_failed() {
+    if asked.is_empty() {
         return None;
     }
-    let results = match vote(asked) {
+    let results = match attempt::whole_or_not(|| vote(asked)).ok()? {
         Ok(votes) => Results::Together(votes),
-        Err(_) if attempt::has_failed() => return None,
         Err(cause) if asked.len() == 1 || matches!(cause, Cause::InDoubt(_)) => {
             Results::Alone(asked.iter().map(|_| Err(cause.clone())).collect())
         }
