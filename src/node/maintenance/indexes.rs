@@ -27,7 +27,7 @@ use crate::types::backlog::Backlog;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::index::{Build, IndexId};
-use crate::types::limits::SWEEP_REST_MAX;
+use crate::types::limits::{BUILD_REST, SWEEP_REST_MAX};
 
 /// How far each index of the map is built, as its last step has found it.
 type Builds = BTreeMap<IndexId, Build>;
@@ -80,8 +80,10 @@ impl Indexer {
                 workers.backlog(Work::Indexes, backlog);
                 // Clients add nothing to a build, so it ends at any pace. It may take hours, and they should not feel it.
                 let is_building = builds.values().any(|build| build.partitions < map.partitions.count());
-                let debt = if is_building { Backlog::default() } else { backlog };
-                tokio::time::sleep(debt.rest(worked, self.admission.load())).await;
+                let load = self.admission.load();
+                let rest =
+                    if is_building { load.rest(worked, BUILD_REST) } else { backlog.rest(worked, load) };
+                tokio::time::sleep(rest).await;
                 continue;
             }
             if steps.iter().any(Result::is_err) {

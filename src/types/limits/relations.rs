@@ -29,6 +29,7 @@ const _: () = assert!(ENVELOPE_BYTES < MESSAGE_BYTES_MAX && SCAN_PAGE_BYTES < ME
 const _: () = assert!(HINT_WINDOW_BYTES.0 < HINT_WINDOW_BYTES.1 && HINT_WINDOW_BYTES.1 < LINK_BYTES as u64);
 const _: () = assert!(HINT_WINDOWS_MAX * HINT_WINDOW_BYTES.1 / HINT_COST_BYTES <= LINK_OPS as u64 / 2);
 const _: () = assert!(SWEEP_RECORDS <= COMMIT_GROUP && SWEEP_REST.idle < SWEEP_REST.loaded);
+const _: () = assert!(BUILD_REST.idle < BUILD_REST.loaded);
 const _: () = assert!(ENABLING_REST.idle < ENABLING_REST.loaded && HISTORY_REST.idle < HISTORY_REST.loaded);
 const _: () = assert!(TRANSFERS_OF_SOURCE <= TRANSFERS);
 const _: () = assert!(SMALL_TRANSFERS * SMALL_TREE_BYTES <= TRANSFERS * TRANSFER_BYTES);

@@ -13,6 +13,8 @@ pub struct RestFactors {
 
 /// The rest of most jobs. They use half of the time of an idle node, and a tenth of the time of a loaded one.
 pub const SWEEP_REST: RestFactors = RestFactors { idle: 1, loaded: 9 };
+/// The rest while an index is built. Queries wait for that, and its steps are too short to raise the p99 latency of clients at this pace.
+pub const BUILD_REST: RestFactors = RestFactors { loaded: 4, ..SWEEP_REST };
 /// The rest while a history is switched on. An operator waits for that, so it does not rest without clients.
 pub const ENABLING_REST: RestFactors = RestFactors { idle: 0, ..SWEEP_REST };
 /// The rest while a history is restored or erased. Each step mostly waits for other nodes, so a short rest is enough.

@@ -2,7 +2,7 @@
 
 use quoral::types::backlog::Backlog;
 use quoral::types::client_load::ClientLoad;
-use quoral::types::limits::{ADMISSION_TICK, HISTORY_REST};
+use quoral::types::limits::{ADMISSION_TICK, BUILD_REST, HISTORY_REST};
 
 use super::*;
 
@@ -33,6 +33,7 @@ impl Scripted for Rests {
                 let backlog = Backlog { oldest: time("oldest", 0), workable: time("workable", 0) };
                 backlog.rest(time("took", 100), self.0)
             }
+            ["build-step"] => self.0.rest(time("took", 100), BUILD_REST),
             ["restore-step"] => self.0.rest(time("took", 100), HISTORY_REST),
             other => panic!("no event of a job that rests: {other:?}"),
         };
