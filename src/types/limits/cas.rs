@@ -64,6 +64,13 @@ pub const HOLD_WAITERS: usize = CAS_BATCH / 2;
 pub const HOLD_LOOK: Duration = Duration::from_millis(25);
 /// A write that meets the hold of an older attempt aborts it. With the default timeout it then still succeeds.
 pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
+/// A transaction that only reads waits at most this long for holds to end, in all its passes together. A hold usually lasts for two writes,
+/// but several may follow each other.
+pub const SNAPSHOT_PATIENCE: Duration = Duration::from_millis(50);
+/// Meanwhile it reads a held key again, after pauses that grow from the first of these to the second. The first ones are short, because
+/// a client often meets the hold of its own last transaction, whose release is on its way.
+pub const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_micros(250);
+pub const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_millis(3);
 /// A node remembers so many of its attempts that run or have a decision in doubt, with 16 bytes each. The bans of older ones stay.
 pub const UNRETIRED_ATTEMPTS: usize = 1 << 16;
 

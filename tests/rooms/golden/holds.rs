@@ -2,6 +2,7 @@
 //!
 //! In `look first`, this node is the first home replica of all keys. `5:held` is a held key with the stamp 5.
 
+use quoral::quorum::transaction::passes::Passes;
 use quoral::quorum::transaction::{InTheWay, hold_in_the_way, is_snapshot};
 use quoral::replica::hold_list::{HoldList, Pointer, Presence, SilentRunners};
 use quoral::types::ids::Nonce;
@@ -109,5 +110,30 @@ impl Scripted for Reader {
             _ => panic!("not an event of a read: {words:?}"),
         };
         vec![line.to_owned()]
+    }
+}
+
+struct Snapshot(Passes);
+
+pub fn snapshot(words: &[&str]) -> Box<dyn Scripted> {
+    let number = |name: &str| options(words)[name].parse::<u64>().expect("a number");
+    Box::new(Snapshot(Passes::new(number("passes") as usize, Mono(0), Mono(1_000 * number("timeout")))))
+}
+
+impl Scripted for Snapshot {
+    fn feed(&mut self, _: Mono, words: &[&str]) -> Vec<String> {
+        let line = match *words {
+            ["held", "after", ms] => {
+                let now = Mono(1_000 * ms.parse::<u64>().expect("milliseconds"));
+                match self.0.pause_for_hold(now) {
+                    Some(pause) => format!("pause {pause:?}"),
+                    None => "ask the ledger".to_owned(),
+                }
+            }
+            ["unequal"] if self.0.may_repeat() => "another pass".to_owned(),
+            ["unequal"] => "take holds".to_owned(),
+            _ => panic!("not an event of a transaction that only reads: {words:?}"),
+        };
+        vec![line]
     }
 }

@@ -158,7 +158,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 52] = [
+const MACHINES: [(&str, Begin); 53] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -201,6 +201,7 @@ const MACHINES: [(&str, Begin); 52] = [
     ("finisher", transaction::finisher),
     ("held-keys", holds::list),
     ("reader", holds::reader),
+    ("read-only", holds::snapshot),
     ("census", whole::census),
     ("notes", whole::notes),
     ("rereads", whole::rereads),

@@ -88,7 +88,7 @@ fn the_reads_of_contended_transfers_seldom_take_holds() {
         "{} commits in {took_ms} ms: {per_commit:.1} versions each, {prepares} prepares, {refused} refused",
         commits.get()
     );
-    assert!(per_commit <= 11.0);
+    assert!(per_commit <= 9.0);
 
     let all = async { read(&mut KvClient::new(channel(0)), &Vec::from_iter(0..ACCOUNTS)).await };
     let balances = stage.operator.run(&mut stage.cluster, all);

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use self::driver::{Amending, Decided, Judged, Naming, Part};
 use super::cas::{effect_of, needs_cas};
@@ -20,6 +22,7 @@ use crate::api::transaction::{
 };
 use crate::node::consensus::holds::caused_by;
 use crate::quorum::transaction::finisher::Goal;
+use crate::quorum::transaction::passes::Passes;
 use crate::quorum::transaction::{InTheWay, hold_in_the_way, is_snapshot};
 use crate::ring::release::Feature;
 use crate::ring::route::Route;
@@ -233,6 +236,7 @@ impl Coordinator {
     async fn get_part(
         self: &Arc<Self>,
         Part { route, action }: &Part,
+        passes: &Mutex<Passes>,
         deadline: Mono,
     ) -> Result<Register, Failure> {
         let key = &action.target.key;
@@ -246,6 +250,11 @@ impl Coordinator {
                     return Ok(read.await?.result.found);
                 }
                 Some(InTheWay { holder, must_end: false }) => {
+                    let pause = passes.lock().pause_for_hold(self.clock.mono());
+                    if let Some(pause) = pause {
+                        sleep(pause).await;
+                        continue;
+                    }
                     let goal = Goal::Key(self.consensus.met(route, key, holder, false));
                     let asked = self.consensus.finish(holder.token, goal, deadline).await;
                     asked.map_err(|failure| caused_by(failure, Applied::No))?;
@@ -263,8 +272,9 @@ impl Coordinator {
     ) -> Result<Option<Vec<Register>>, Failure> {
         let mut earlier: Option<Vec<Register>> = None;
         let is_large = parts.len() > TRANSACTION_KEYS;
-        let passes = if is_large { LARGE_READ_PASSES } else { READ_PASSES };
-        for _ in 0..passes {
+        let count = if is_large { LARGE_READ_PASSES } else { READ_PASSES };
+        let passes = Mutex::new(Passes::new(count, self.clock.mono(), deadline));
+        loop {
             let mut registers = Vec::with_capacity(parts.len());
             let mut width = READ_WIDTH;
             while registers.len() < parts.len() {
@@ -280,8 +290,8 @@ impl Coordinator {
                     }
                     registers.extend(found);
                 } else {
-                    registers
-                        .extend(try_join_all(some.iter().map(|part| self.get_part(part, deadline))).await?);
+                    let reads = some.iter().map(|part| self.get_part(part, &passes, deadline));
+                    registers.extend(try_join_all(reads).await?);
                 }
                 check_answer(&registers)?;
                 let is_small = bytes_of(&registers) <= SMALL_ANSWER_BYTES;
@@ -290,8 +300,10 @@ impl Coordinator {
             if earlier.is_some_and(|earlier| is_snapshot(&earlier, &registers)) {
                 return Ok(Some(registers));
             }
+            if !passes.lock().may_repeat() {
+                return Ok(None);
+            }
             earlier = Some(registers);
         }
-        Ok(None)
     }
 }
