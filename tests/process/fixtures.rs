@@ -2,8 +2,8 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`], [`transactions`] and [`history`] have
-//! what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`], [`transactions`], [`history`] and
+//! [`quotas`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -18,6 +18,7 @@ mod feed;
 mod formats;
 mod history;
 mod index;
+mod quotas;
 mod tables;
 mod transactions;
 mod users;
@@ -69,7 +70,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" | "extended" | "transactions" | "history" | "kept" => &[],
+        "index" | "dynamodb" | "extended" | "transactions" | "history" | "kept" | "quotas" => &[],
         _ => &[3],
     };
     let each_from = match kind {
@@ -77,7 +78,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "dynamodb" => 12,
         "transactions" => 13,
         "extended" | "history" => 14,
-        "kept" => 15,
+        "kept" | "quotas" => 15,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
@@ -86,7 +87,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
     }
     let nodes = match kind {
         "lsm" | "sled" => 3,
-        "history" => 2,
+        "history" | "quotas" => 2,
         _ => 1,
     };
     names.into_iter().rev().map(move |name| Fixture::unpack(name, nodes))
