@@ -212,7 +212,7 @@ def compilers_share(used: Usage) -> float:
 def warm_up(cassandra: Cassandra, rows: Sequence[Row], seconds_max: int) -> str:
     """Sends the load of all rows at once until the rate is flat. Returns a sentence about how it has ended."""
     rates: list[float] = []
-    options = ["cassandra", "--warmup", 0, "--seconds", WINDOW_SECONDS, "--in-flight", 64 // len(ROWS)]
+    options = ["cassandra", "--warmup", 0, "--seconds", WINDOW_SECONDS, "--in-flight", 64 // len(rows)]
     for seconds in range(WINDOW_SECONDS, seconds_max + 1, WINDOW_SECONDS):
         before = cassandra.usage()
         with contextlib.ExitStack() as undo:

@@ -222,6 +222,8 @@ def beside_redis(run: Run, sizes: Sizes) -> Results:
         for name, (row, own, other) in rows.items():
             rates = redis.compare(load, row, sizes.rounds, only=[own, other])
             results[name] = [first / second for first, second in zip(rates[own], rates[other])]
+        if sizes.is_steady and load.was_script_busy:
+            sys.exit("figures: the client may have limited the rate of SET, which would flatter the slower system")
     return {"version": version_of("redis-server"), **results}
 
 
@@ -311,6 +313,8 @@ class Part(NamedTuple):
     programs: Sequence[str] = ()
     # Disturbances are judged in windows of this length. A few bad seconds spoil a turn, but not a long run.
     window_seconds: int = 10
+    # How many cores the part uses, if not all.
+    cores: int | None = None
 
 
 PARTS = {
@@ -324,7 +328,7 @@ PARTS = {
     "refill": Part(lost_disk, 4),
     "restore": Part(restore, 2),
     "scale": Part(twelve_nodes, 2, ["wrk"]),
-    "sustained-lww": Part(partial(sustained, "lww"), 20, window_seconds=120),
-    "sustained-cas": Part(partial(sustained, "cas"), 20, window_seconds=120),
-    "sustained-dynamodb": Part(partial(sustained, "dynamodb"), 20, window_seconds=120),
+    "sustained-lww": Part(partial(sustained, "lww"), 20, window_seconds=120, cores=1),
+    "sustained-cas": Part(partial(sustained, "cas"), 20, window_seconds=120, cores=1),
+    "sustained-dynamodb": Part(partial(sustained, "dynamodb"), 20, window_seconds=120, cores=1),
 }

@@ -10,7 +10,7 @@ import os
 import time
 from pathlib import Path
 
-# A measurement is disturbed when others take more than this share of the machine's CPU time.
+# A measurement is disturbed when others take more than this share of the CPU time of its cores.
 SHARE_MAX = 0.1
 KERNEL_THREAD_FLAG = 0x0020_0000
 
@@ -44,15 +44,16 @@ def lost_seconds() -> float:
 
 
 class Window:
-    """A span of time, which begins when this is made."""
+    """A span of time, which begins when this is made. All that others use counts as taken from its `cores`."""
 
-    def __init__(self, seconds: int) -> None:
+    def __init__(self, seconds: int, cores: int | None = None) -> None:
         self.seconds = seconds
+        self.cores = cores or len(os.sched_getaffinity(0))
         self.lost_before = lost_seconds()
 
     def lost_share(self) -> float:
         """The share of the whole window's CPU time that has been lost so far."""
-        return (lost_seconds() - self.lost_before) / self.seconds / (os.cpu_count() or 1)
+        return (lost_seconds() - self.lost_before) / self.seconds / self.cores
 
 
 def wait_for_quiet(seconds_max: int) -> None:

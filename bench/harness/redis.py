@@ -80,6 +80,8 @@ class Load:
     master: int
     seconds: int
     value_bytes: int
+    # Whether the script may have been slower than the servers in any turn.
+    was_script_busy: bool = False
 
     @property
     def ports(self) -> list[int]:
@@ -134,6 +136,7 @@ class Load:
         seconds = time.monotonic() - began
         if (share := (time.process_time() - used) / seconds) > 0.7:
             print(f"the script has used {share:.0%} of a core, so the next figure may be its own limit")
+            self.was_script_busy = True
         return count / seconds
 
     def grpc(self, row: Row, *way: str) -> float:
