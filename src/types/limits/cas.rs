@@ -68,7 +68,7 @@ pub const HOLD_PATIENCE: Duration = Duration::from_secs(3);
 /// but several may follow each other.
 pub const SNAPSHOT_PATIENCE: Duration = Duration::from_millis(50);
 /// Meanwhile it reads a held key again, after pauses that grow from the first of these to the second. The first ones are short, because
-/// a client often meets the hold of its own last transaction, whose release is on its way.
+/// a client often meets the hold of its own last transaction, whose release is on its way. The timer rounds them up to a millisecond.
 pub const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_micros(250);
 pub const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_millis(3);
 /// A node remembers so many of its attempts that run or have a decision in doubt, with 16 bytes each. The bans of older ones stay.

@@ -36,7 +36,7 @@ use crate::version::cas::command::{Command, Mutation};
 use crate::version::cas::receipts::Outcome;
 use crate::version::cas::version::Register;
 
-/// How often a transaction that only reads goes over its keys before it takes holds.
+/// How often a transaction that only reads goes over its keys before it takes holds. Passes that wait for a hold come on top.
 const READ_PASSES: usize = 4;
 /// The passes of a large one take so long that a further one would probably be disturbed too.
 const LARGE_READ_PASSES: usize = 2;
