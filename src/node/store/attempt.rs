@@ -61,7 +61,8 @@ pub(super) fn job<T>(work: impl FnOnce() -> T) -> Result<T, MustWait> {
     if has_failed() { Err(MustWait) } else { Ok(result) }
 }
 
-/// The same for work that reports success only if it is complete. That success stands, because the work must not be done twice.
+/// Like [`job`], for work that either succeeds completely or leaves no trace. If it succeeds, its result is kept even if the attempt has
+/// failed meanwhile, because the commit thread would otherwise do the work a second time.
 pub(super) fn whole_or_not<T, E>(work: impl FnOnce() -> Result<T, E>) -> Result<Result<T, E>, MustWait> {
     if has_failed() {
         return Err(MustWait);

@@ -22,7 +22,7 @@
 //! 8. **A transaction that only reads takes no holds at first.** It reads all keys by rule 7, in one pass after the other, until two
 //!    passes have equal stamps ([`is_snapshot`]). Stamps only grow, so each key then had its value all the time between the two,
 //!    whatever holds it had. If writers keep disturbing it, it takes holds like any other, so that it does not starve.
-//!    Unless it is large, it first waits a moment for the holds that it meets ([`passes`]).
+//!    With up to 100 keys, it waits a moment for the holds of other transactions before it follows rule 7 ([`passes`]).
 //! 9. **A failed condition is recorded before it is told.** Otherwise a delayed attempt with the same id commits after the client has heard "no".
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
 //!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. [`rounds`] says which keys it asks together.

@@ -1,4 +1,5 @@
-//! Decides how long a transaction that only reads goes on without holds of its own (rule 8 of `mod.rs`). Only speed depends on that.
+//! Decides how often a read-only transaction reads its keys before it locks them with holds (rule 8 of `mod.rs`). Each round of reads
+//! is a *pass*. These decisions affect speed, but not correctness.
 //!
 //! The value beside a hold is about to change, so the condition of the client's next write would fail. So the read waits a moment for
 //! the holds that it meets. A pass that has waited does not count, because it has let the writer go first.
