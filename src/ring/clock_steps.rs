@@ -11,9 +11,18 @@ use super::histories::{ClockStep, Histories, LogState};
 use super::layout::ClusterMap;
 use crate::types::error::Invalid;
 use crate::types::limits::CLOCK_STEPS_MAX;
+use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 impl ClockStep {
+    /// The step that a node notes at the time `to`, when `known` is the greatest stamp that it knows.
+    ///
+    /// Other nodes may have drawn greater stamps that it has not heard of, up to the time `to`. All of them belong to the era that ends.
+    /// Otherwise a restore to a time before the step would miss their changes.
+    pub fn noted(known: Stamp, from: WallMs, to: WallMs) -> ClockStep {
+        ClockStep { stamp: known.max(Stamp::at(to)), from, to }
+    }
+
     pub fn is_back(self) -> bool {
         self.to < self.from
     }

@@ -74,8 +74,8 @@ impl History {
         let next = |map: &ClusterMap, _: bool| -> Result<Option<ClusterMap>, Failure> {
             let Some((now, Sight::Step(from))) = self.look_at_clocks(map) else { return Ok(None) };
             let doubted = self.dated.lock().doubted;
-            let stamp = self.coordinator.committer.with_minter(|minter| minter.clock().last()).max(doubted);
-            let next = map.with_clock_step(ClockStep { stamp, from, to: now.wall })?;
+            let known = self.coordinator.committer.with_minter(|minter| minter.clock().last()).max(doubted);
+            let next = map.with_clock_step(ClockStep::noted(known, from, now.wall))?;
             links.observe_clock(next.modes.histories.last_clock_step().stamp);
             Ok(Some(next))
         };

@@ -182,8 +182,9 @@ impl Cluster {
         dated.include(&self.last_page);
         let lookout = &mut self.nodes[node].lookout;
         if let Sight::Step(from) = lookout.look(&self.histories, dated, now) {
-            let stamp = self.hlc.draw(WallMs(0), Stamp::default());
-            self.histories.clock_steps.push(ClockStep { stamp, from, to: now.wall });
+            let step = ClockStep::noted(self.hlc.draw(WallMs(0), Stamp::default()), from, now.wall);
+            self.hlc.observe(step.stamp);
+            self.histories.clock_steps.push(step);
         }
         if lookout.look(&self.histories, dated, now) == Sight::Steady {
             lookout.accept(&self.histories, now);

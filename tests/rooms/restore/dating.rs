@@ -63,6 +63,20 @@ fn clocks_that_were_ahead_cost_only_the_times_of_the_fault_and_those_that_it_has
 }
 
 #[test]
+fn a_change_before_a_jump_is_restored_although_its_stamp_comes_from_a_clock_that_had_jumped() {
+    // The first clock has jumped at 140, and the coordinator of the second change has heard its stamp. The node that notes the step
+    // knows only the first change.
+    let changes = [(100, 100), (150, 1_140)];
+    let ahead = ClockStep::noted(stamp(100), WallMs(200), WallMs(1_200));
+    for steps in [&[ahead][..], &[ahead, step(1_300, 1_300, 300)]] {
+        // A restore reads only the pages of the era that has its time.
+        let era = Era::all(steps)[0];
+        let read = Vec::from_iter(changes.into_iter().filter(|(_, ms)| !era.is_over_at(stamp(*ms))));
+        assert_eq!([120, 190].map(|at| restored(steps, &read, at)), [Ok(1), Ok(2)], "{steps:?}");
+    }
+}
+
+#[test]
 fn a_fault_that_has_lasted_longer_than_the_clocks_were_off_has_no_true_time() {
     let steps = [step(200, 200, 300), step(900, 900, 800)];
     assert_eq!(restored(&steps, &[(500, 500)], 450), Err(Fault::Unknown));
