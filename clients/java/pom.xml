@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>quoral</groupId>
   <artifactId>quoral-client</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <description>The Java client of Quoral, a replicated key-value database</description>
   <licenses>
     <license>
