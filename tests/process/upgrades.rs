@@ -106,7 +106,7 @@ async fn wait_for_requests(load: &Load, counters: Option<&mut Counters>) {
 }
 
 /// Three nodes get this release one by one while clients read and write. One of them goes back in between. When all run this
-/// release, the cluster has the newest level. If the old release has transactions, the clients use all three ports.
+/// release, the cluster has the newest level. If the old release has transactions, the clients use all four interfaces.
 async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
     let new = Path::new(BINARY);
     let mut cluster = Cluster::made(3);

@@ -1,7 +1,7 @@
-//! A load of `cas` writes and transactions through gRPC, Redis and DynamoDB, in which no request may fail.
+//! A load of `cas` writes and transactions through gRPC, HTTP, Redis and DynamoDB, in which no request may fail.
 //!
 //! Each task counts up a few keys of its own, and so knows the answer to each request. A write that is lost, or applied twice, gives
-//! the next one a wrong answer. The Rust client repeats a request by itself. A request to the other two ports goes on to the next node
+//! the next one a wrong answer. The Rust client repeats a request by itself. A request to the other ports goes on to the next node
 //! only if the test restarts the one that was asked.
 
 use std::net::SocketAddr;
@@ -28,15 +28,19 @@ const NO_NODE: usize = usize::MAX;
 enum Kind {
     GrpcAdd,
     GrpcTransaction,
+    HttpAdd,
+    HttpTransaction,
     RedisIncr,
     RedisMulti,
     DynamoUpdate,
     DynamoTransaction,
 }
 
-const KINDS: [Kind; 6] = [
+const KINDS: [Kind; 8] = [
     Kind::GrpcAdd,
     Kind::GrpcTransaction,
+    Kind::HttpAdd,
+    Kind::HttpTransaction,
     Kind::RedisIncr,
     Kind::RedisMulti,
     Kind::DynamoUpdate,
@@ -47,9 +51,10 @@ fn dynamodb_port(node: &Node) -> SocketAddr {
     SocketAddr::new(node.client.ip(), node.client.port() + 4)
 }
 
-/// The sections that open the two further ports of a node.
+/// The sections that open the further interfaces of a node.
 pub fn sections(node: &Node) -> String {
-    format!("{}[dynamodb]\nlisten = \"{}\"\n", redis::section(node), dynamodb_port(node))
+    let (redis, dynamodb) = (redis::section(node), dynamodb_port(node));
+    format!("{redis}[dynamodb]\nlisten = \"{dynamodb}\"\n[http]\napi = true\n")
 }
 
 /// Sends a request after which the node closes the connection, and returns all that it has answered.
@@ -62,6 +67,11 @@ async fn exchange(at: SocketAddr, request: &str) -> String {
     };
     let ended = timeout(WITHIN, talk).await;
     if answer.is_empty() { format!("{ended:?}") } else { answer }
+}
+
+fn http_request(path: &str, id: &str, body: &str) -> String {
+    let headers = format!("host: localhost\r\nidempotency-key: {id}\r\ncontent-length: {}", body.len());
+    format!("POST {path} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n\r\n{body}")
 }
 
 fn dynamodb_request(operation: &str, body: &Value) -> String {
@@ -83,6 +93,7 @@ fn update(key: &str, count: i64) -> Value {
 
 struct Shared {
     keyspace: Keyspace,
+    http: Vec<SocketAddr>,
     redis: Vec<SocketAddr>,
     dynamodb: Vec<SocketAddr>,
     /// The node that the test restarts, or [`NO_NODE`].
@@ -118,6 +129,18 @@ impl Shared {
                 let actions = [Action::add(a, 1), Action::add(b, 1)];
                 let done = self.keyspace.transact().actions(actions).await.expect("a transaction");
                 assert_eq!(Vec::from_iter(done.results.iter().map(|result| result.number)), [count; 2]);
+            }
+            // The bounds refuse any other sum.
+            Kind::HttpAdd => {
+                let path = format!("/v1/redis/{a}?op=add&min={count}&max={count}");
+                let request = http_request(&path, &format!("add-{step}"), "");
+                self.ask(&self.http, step, &request, "HTTP/1.1 200").await;
+            }
+            Kind::HttpTransaction => {
+                let add = |key| json!({ "op": "add", "key": key, "amount": 1, "min": count, "max": count });
+                let body = json!([a, b].map(add)).to_string();
+                let request = http_request("/v1/redis:transact", &format!("transaction-{step}"), &body);
+                self.ask(&self.http, step, &request, "HTTP/1.1 200").await;
             }
             Kind::RedisIncr => {
                 self.ask(&self.redis, step, &format!("INCR {a}\r\nQUIT\r\n"), &format!(":{count}\r\n")).await;
@@ -169,6 +192,7 @@ impl Counters {
         let client = Client::builder().endpoints(endpoints).connect_lazy().expect("addresses");
         let shared = Arc::new(Shared {
             keyspace: client.keyspace("redis"),
+            http: cluster.nodes.iter().map(|node| node.http).collect(),
             redis: cluster.nodes.iter().map(redis::port_of).collect(),
             dynamodb,
             restarted: AtomicUsize::new(NO_NODE),
