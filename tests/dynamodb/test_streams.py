@@ -261,13 +261,11 @@ def checkpoints(clients):
     return Table(clients, "Checkpoints").create()
 
 
-def trigger_of_the_manual():
-    [program] = re.findall(r"```python\n(.*?boto3.*?)```", pathlib.Path("docs/history.md").read_text(), re.DOTALL)
-    return program
+TRIGGER = pathlib.Path("clients/python/examples/stream_trigger.py")
 
 
 def test_the_trigger_of_the_manual_goes_on_from_its_checkpoints(cluster, checkpoints, table, stream):
-    command = [sys.executable, "-c", trigger_of_the_manual(), stream.arn]
+    command = [sys.executable, TRIGGER, stream.arn]
     environment = os.environ | {"AWS_ENDPOINT_URL": cluster.urls[0]}
     table.put(pk="a")
     name = f"{stream.arn}/{shard_with_records(stream)}"
@@ -302,7 +300,7 @@ def test_the_trigger_of_the_manual_passes_lambdas_event_and_repeats_what_has_fai
     table.put(pk="a", ends=int(time.time()) - 1)
     await_records(stream, 3)
     table.delete_table()
-    program = re.sub(r"def handler.*\n(?: +.*\n)+", FAILING_HANDLER, trigger_of_the_manual())
+    program = re.sub(r"def handler.*\n(?: +.*\n)+", FAILING_HANDLER, TRIGGER.read_text())
     environment = os.environ | {"AWS_ENDPOINT_URL": cluster.urls[0]}
     printed = subprocess.check_output([sys.executable, "-c", program, stream.arn], env=environment, timeout=PATIENCE)
     batches = [json.loads(line)["Records"] for line in printed.splitlines()]
