@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from . import away, bars, cassandra, churn, dynamodb, history, indexes, memory, redis, refill, resp, scale
+from . import away, bars, cassandra, churn, dynamodb, history, indexes, memory, redis, refill, regions, resp, scale
 from .build import ROOT, TARGET
 from .cluster import Cluster, Figures, output
 from .fill import fill
@@ -306,6 +306,21 @@ def twelve_nodes(run: Run, _sizes: Sizes) -> Results:
     return {name: ratios(many[title], few[title], "server_cpu_us") for name, title in titles.items()}
 
 
+def across_regions(run: Run, _sizes: Sizes) -> Results:
+    titles = {"put": "put", "get": "get", "two": "transaction of two keys"}
+    with run.cluster("now", 3) as cluster:
+        own = regions.measure_quoral("Quoral", cluster)
+    # The proxies of the first cluster keep their ports.
+    other = regions.measure_etcd(run, slot=2)
+    results = {}
+    for system, measured in {"quoral": own, "etcd": other}.items():
+        for name, title in titles.items():
+            for region, letter in zip(regions.PARTS, "abc"):
+                results[f"{system}_{name}_{letter}"] = [measured.healthy[title][region]]
+            results[f"{system}_{name}_without_b"] = [measured.without_a_region[title][1]]
+    return {"version": version_of("etcd"), **results}
+
+
 class Part(NamedTuple):
     measure: Callable[[Run, Sizes], Results]
     # An estimate, for two cores.
@@ -328,6 +343,7 @@ PARTS = {
     "refill": Part(lost_disk, 4),
     "restore": Part(restore, 2),
     "scale": Part(twelve_nodes, 2, ["wrk"]),
+    "regions": Part(across_regions, 3, ["etcd"]),
     "sustained-lww": Part(partial(sustained, "lww"), 20, window_seconds=120, cores=1),
     "sustained-cas": Part(partial(sustained, "cas"), 20, window_seconds=120, cores=1),
     "sustained-dynamodb": Part(partial(sustained, "dynamodb"), 20, window_seconds=120, cores=1),

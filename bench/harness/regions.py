@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from .cluster import Cluster, output
 from .consensus import PROXY, pass_gossip
@@ -35,6 +35,13 @@ LARGE_VALUE_BYTES = 100_000
 ETCD_CLIENT, ETCD_PEER, ETCD_PROXY = 6, 7, 8
 
 Members = dict[int, subprocess.Popen[bytes]]
+# The p90 in milliseconds, by the title of the request and by the client's region.
+Latencies = dict[str, dict[int, float]]
+
+
+class Measured(NamedTuple):
+    healthy: Latencies
+    without_a_region: Latencies
 
 
 def region_of(member: int) -> int:
@@ -147,24 +154,28 @@ def p90_ms(address: str, request: Callable[[Client], object]) -> float:
     return 1000 * sorted(times[3:])[REQUESTS * 9 // 10 - 1]
 
 
-def print_rows(system: str, rows: Rows, cluster: Cluster, offset: int, regions: Sequence[int]) -> None:
+def measure_rows(system: str, rows: Rows, cluster: Cluster, offset: int, regions: Sequence[int]) -> Latencies:
     limits = [min(PARTS[own] + PARTS[other] for other in regions if other != own) * 1000 for own in regions]
     print(f"{system}, regions {regions}: the nearest other one is {', '.join(f'{ms:.0f}' for ms in limits)} ms away")
     addresses = [cluster.address(region, offset) for region in regions]
+    latencies = {}
     for title, request in rows.items():
         with ThreadPoolExecutor(len(regions)) as threads:
             times = list(threads.map(p90_ms, addresses, [request] * len(regions)))
         figures = ", ".join(f"{ms:.0f} ms ({ms / limit:.2f} trips)" for ms, limit in zip(times, limits))
         print(f"=> {system}, {title}, p90: {figures}")
+        latencies[title] = dict(zip(regions, times))
+    return latencies
 
 
-def print_latencies(system: str, rows: Rows, cluster: Cluster, offset: int, members: Members) -> None:
-    print_rows(system, rows, cluster, offset, list(PARTS))
+def measure_latencies(system: str, rows: Rows, cluster: Cluster, offset: int, members: Members) -> Measured:
+    healthy = measure_rows(system, rows, cluster, offset, list(PARTS))
     for member, process in members.items():
         if region_of(member) == LOST:
             process.kill()
     time.sleep(5)
-    print_rows(f"{system} without a region", rows, cluster, offset, [region for region in PARTS if region != LOST])
+    left = [region for region in PARTS if region != LOST]
+    return Measured(healthy, measure_rows(f"{system} without a region", rows, cluster, offset, left))
 
 
 @contextlib.contextmanager
@@ -220,7 +231,7 @@ def warm_up(client: Client) -> None:
         client.send("PUT", f"/v1/cas/{new_key()}", VALUE)
 
 
-def measure_quoral(system: str, cluster: Cluster) -> None:
+def measure_quoral(system: str, cluster: Cluster) -> Measured:
     cluster.zones, cluster.peer_offset = len(PARTS), PROXY
     cluster.variables["QUORAL_HTTP_API"] = "true"
     links = Links(cluster, cluster.nodes, PROXY, 1)
@@ -236,7 +247,12 @@ def measure_quoral(system: str, cluster: Cluster) -> None:
     for keyspace in ("default", "cas"):
         client.send("PUT", f"/v1/{keyspace}/read", VALUE)
     print_crossings(system, client, links)
-    print_latencies(system, QUORAL, cluster, 2, cluster.nodes)
+    return measure_latencies(system, QUORAL, cluster, 2, cluster.nodes)
+
+
+def measure_etcd(run: Run, slot: int) -> Measured:
+    with run.cluster("now", 3, slot=slot) as unstarted, run_etcd(unstarted) as members:
+        return measure_latencies("etcd", ETCD, unstarted, ETCD_CLIENT, members)
 
 
 def measure(run: Run) -> None:
@@ -248,5 +264,4 @@ def measure(run: Run) -> None:
         for nodes in (3, 9):
             with run.cluster(binary, nodes, slot=next(slots)) as cluster:
                 measure_quoral(f"Quoral on {nodes} nodes", cluster)
-    with run.cluster("now", 3, slot=next(slots)) as unstarted, run_etcd(unstarted) as members:
-        print_latencies("etcd", ETCD, unstarted, ETCD_CLIENT, members)
+    measure_etcd(run, next(slots))
