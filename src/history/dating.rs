@@ -232,10 +232,13 @@ impl Dating {
     }
 
     /// The further times whose goals are needed, once those of the time itself were seen. There are none unless stamps were ahead of the
-    /// time, because the cut then has no change with a date beyond the slack.
+    /// time, because the cut then has no change with a date beyond the slack. They may also have been ahead before a jump ahead was noted.
     pub fn further_times(&self) -> Vec<WallMs> {
         let last = plus(self.at, self.slack_ms);
-        if self.reached.wall() <= last {
+        let ends_in_jump_ahead = |Evidence { era, .. }: &Evidence| {
+            era.reaches(self.at) && era.end.is_some_and(|end| end.from < end.to)
+        };
+        if self.reached.wall() <= last && !self.evidence.iter().any(ends_in_jump_ahead) {
             return Vec::new();
         }
         vec![WallMs(self.at.0.saturating_sub(self.slack_ms)), last]

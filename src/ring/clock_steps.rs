@@ -15,12 +15,13 @@ use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 impl ClockStep {
-    /// The step that a node notes at the time `to`, when `known` is the greatest stamp that it knows.
+    /// The step that a node notes when `known` is the greatest stamp that it knows.
     ///
-    /// Other nodes may have drawn greater stamps that it has not heard of, up to the time `to`. All of them belong to the era that ends.
-    /// Otherwise a restore to a time before the step would miss their changes.
+    /// Other nodes may have drawn greater stamps that it has not heard of, up to the later of the two times. All of them belong to the era
+    /// that ends. Otherwise a restore to a time before the step would miss their changes. The price is that clocks which were ahead
+    /// leave the stamps ahead, even if nobody wrote meanwhile.
     pub fn noted(known: Stamp, from: WallMs, to: WallMs) -> ClockStep {
-        ClockStep { stamp: known.max(Stamp::at(to)), from, to }
+        ClockStep { stamp: known.max(Stamp::at(from.max(to))), from, to }
     }
 
     pub fn is_back(self) -> bool {

@@ -69,11 +69,21 @@ fn a_change_before_a_jump_is_restored_although_its_stamp_comes_from_a_clock_that
     let changes = [(100, 100), (150, 1_140)];
     let ahead = ClockStep::noted(stamp(100), WallMs(200), WallMs(1_200));
     for steps in [&[ahead][..], &[ahead, step(1_300, 1_300, 300)]] {
-        // A restore reads only the pages of the era that has its time.
+        // A restore searches only the era that has its time.
         let era = Era::all(steps)[0];
         let read = Vec::from_iter(changes.into_iter().filter(|(_, ms)| !era.is_over_at(stamp(*ms))));
         assert_eq!([120, 190].map(|at| restored(steps, &read, at)), [Ok(1), Ok(2)], "{steps:?}");
     }
+    // The second change may have been filed after the step, so a restore reads on although it has seen no stamp that is ahead.
+    assert_eq!(dating(190, &[ahead]).further_times(), [185, 195].map(WallMs));
+    assert_eq!(dating(1_250, &[ahead]).further_times(), []);
+}
+
+#[test]
+fn a_change_before_a_jump_back_is_restored_although_the_node_that_notes_the_step_has_not_heard_of_it() {
+    let back = ClockStep::noted(stamp(1_100), WallMs(1_200), WallMs(200));
+    let ahead = ClockStep::noted(back.stamp.next(), WallMs(300), WallMs(1_300));
+    assert_eq!(restored(&[back, ahead], &[(1_100, 1_100), (1_150, 1_150)], 1_190), Ok(2));
 }
 
 #[test]
