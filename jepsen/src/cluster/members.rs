@@ -174,8 +174,7 @@ impl Cluster {
     /// Writes a node's configuration. The node of a new cluster gets the list of all such nodes. A node that
     /// has joined later gets the addresses of `contacts`.
     pub(super) fn configure(&self, node: usize, contacts: &[usize]) -> Result<(), Error> {
-        let own = &self.nodes[node];
-        let bootstrap = match own.origin {
+        let bootstrap = match self.nodes[node].origin {
             Origin::Listed => self.bootstrap(),
             Origin::Joined => {
                 let contacts: Vec<String> =
@@ -183,6 +182,12 @@ impl Cluster {
                 format!("join = {contacts:?}\n")
             }
         };
+        self.configure_with(node, &bootstrap)
+    }
+
+    /// Writes a node's configuration, with this content of the section `[bootstrap]`.
+    pub(super) fn configure_with(&self, node: usize, bootstrap: &str) -> Result<(), Error> {
+        let own = &self.nodes[node];
         let security = self.secrets.as_ref().map_or_else(String::new, |secrets| {
             format!("[security]\nkey_file = {:?}\nmode = \"required\"\n\n", secrets.copy_of(node))
         });
@@ -195,7 +200,7 @@ impl Cluster {
             String::new()
         };
         own.configure(
-            &bootstrap,
+            bootstrap,
             &self.peer_delays(node),
             self.options.engine,
             &(security + &redis + &dynamodb + &self.options.config),
@@ -215,7 +220,7 @@ impl Cluster {
     }
 
     /// The list of the cluster's first nodes, with the present addresses of those that are still there.
-    fn bootstrap(&self) -> String {
+    pub(super) fn bootstrap(&self) -> String {
         let line = |(at, first): (usize, &SocketAddr)| {
             let node = &self.nodes[at];
             let address = if node.origin == Origin::Listed { node.peer } else { *first };

@@ -110,17 +110,13 @@ impl Cluster {
         self.commit().await
     }
 
-    /// The members that are on the bootstrap list, and still have their first configuration.
+    /// The members that are on the bootstrap list.
     #[must_use]
     pub fn founders(&self) -> Vec<usize> {
-        let is_founder = |at: &usize| {
-            let node = &self.nodes[*at];
-            node.origin == Origin::Listed && self.listed.get(*at) == Some(&node.peer)
-        };
-        self.members().into_iter().filter(is_founder).collect()
+        self.members().into_iter().filter(|at| self.nodes[*at].origin == Origin::Listed).collect()
     }
 
-    /// Kills a node, deletes its data directory, and starts it again with the same configuration.
+    /// Kills a founder, deletes its data directory, and starts it again. Its configuration stays, unless it has got a new address.
     ///
     /// This returns when the node has the cluster's map. A founder that no member reaches before that founds a second
     /// cluster, which nothing can prevent. So other faults must not begin earlier.
@@ -130,6 +126,13 @@ impl Cluster {
     /// The node can't be started, or does not get the map within [`READY_WITHIN`].
     pub async fn replace_disk(&mut self, node: usize) -> Result<(), Error> {
         let version = self.plan().await?.map_version;
+        // From an edited list, an empty node would compute the id of another cluster.
+        if self.listed[node] != self.nodes[node].peer {
+            let layout = self.operator.layout(&self.active()).await;
+            let layout = layout.ok_or_else(|| Error::Unable("no node tells the cluster's id".into()))?;
+            let bootstrap = format!("cluster_id = {:?}\n{}", layout.cluster_id, self.bootstrap());
+            self.configure_with(node, &bootstrap)?;
+        }
         self.kill(node).await;
         self.delete_data(node).await?;
         self.start_node(node).await?;

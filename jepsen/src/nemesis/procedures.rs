@@ -32,7 +32,7 @@ fn needs_two_copies(workload: &Settings) -> Result<(), &'static str> {
     if workload.keyspace.w >= 2 { Ok(()) } else { Err("a write with w = 1 is lost with its disk") }
 }
 
-/// `wipe`: a founder loses its disk, and starts again with its first configuration. A change of the members may still
+/// `wipe`: a founder loses its disk, and starts again on an empty one. A change of the members may still
 /// go on meanwhile.
 #[derive(Debug)]
 pub struct Wipe;

@@ -97,6 +97,9 @@ async fn all(wanted: impl Fn(&str) -> bool) -> usize {
     if wanted("key") {
         failed += keys::all().await;
     }
+    if wanted("real-wipe-after-addresses") {
+        failed += real::wipe_after_new_addresses().await;
+    }
     failed + real::all(&wanted).await
 }
 

@@ -55,6 +55,23 @@ pub async fn all(wanted: &impl Fn(&str) -> bool) -> usize {
     failed
 }
 
+/// In a long run, `addresses` moves all founders sooner or later. Returns how many checks failed.
+pub async fn wipe_after_new_addresses() -> usize {
+    let Some(binary) = std::env::var_os("QUORAL_BINARY").map(PathBuf::from) else { return 0 };
+    let began = Instant::now();
+    let mut world = World::loopback(binary).await.expect("a cluster");
+    let check = async {
+        let all = world.cluster.members();
+        world.cluster.move_nodes(&all).await.map_err(|error| error.to_string())?;
+        world.wait_ready().await?;
+        world.begin(&mut nemesis("wipe")).await?;
+        world.wait_ready().await
+    };
+    let result = check.await;
+    let _ = world.cluster.stop().await;
+    usize::from(!report("real-wipe-after-addresses", began.elapsed(), result))
+}
+
 async fn strike(world: &mut World, binary: &Path, name: &str) -> Result<(), String> {
     let mut nemesis = nemesis(name);
     if let Err(why) = nemesis.probe(&world.cluster) {
