@@ -218,6 +218,7 @@ fn pages(only: Option<&str>) -> Vec<String> {
     let contents = text_of("docs/README.md");
     names.sort_by_key(|name| contents.find(&format!("({name})")));
     pages.extend(names.iter().map(|name| format!("docs/{name}")));
+    pages.push("proto/README.md".to_owned());
     pages
 }
 

@@ -22,7 +22,7 @@ record Item<R>(ByteString key, ByteString sort, BatchItem message, boolean lacks
     this(row.key, row.sort, message.build(), false, decoder);
   }
 
-  /** Makes a timed id, as docs/protocol.md describes it. */
+  /** Makes a timed id, as proto/README.md describes it. */
   static ByteString newId() {
     byte[] random = new byte[8];
     RANDOM.nextBytes(random);
