@@ -187,9 +187,8 @@ def beside_etcd(run: Run, sizes: Sizes) -> Results:
         "put_if": ("quoral-cas", "put-if", 64, "new"),
         "two": ("quoral-cas", "put-two", 64, "new"),
         "etcd_two": ("etcd", "put-two", 64, "new"),
-        "transfer": ("quoral-cas", "transfer", 16, "busy"),
-        "etcd_transfer": ("etcd", "transfer", 16, "busy"),
     }
+    transfers = {"transfer": ("quoral-cas", "transfer", 16, "busy"), "etcd_transfer": ("etcd", "transfer", 16, "busy")}
     peers = runpy.run_path(str(ROOT / "bench" / "peers"))
     with contextlib.ExitStack() as undo:
         folder = Path(undo.enter_context(tempfile.TemporaryDirectory(dir=run.folder)))
@@ -197,13 +196,15 @@ def beside_etcd(run: Run, sizes: Sizes) -> Results:
         undo.callback(servers.stop_all)
         servers.start_quoral_and_etcd(run.port)
         servers.ask_quoral("keyspace", "create", "cas", "--conflicts", "cas")
+        measure = partial(servers.measure, warmup=1, seconds=sizes.turn_seconds)
+        # As in `bench/peers transactions`, both systems are still empty, so no work of other rows delays the transfers.
+        turns = take_turns({name: partial(measure, *row) for name, row in transfers.items()}, sizes.rounds)
         for system in ("quoral-session", "quoral-cas", "etcd"):
             servers.load(["fill"], system, "--in-flight", 256)
-        measure = partial(servers.measure, warmup=1, seconds=sizes.turn_seconds)
-        turns = take_turns({name: partial(measure, *row) for name, row in rows.items()}, sizes.rounds)
+        turns |= take_turns({name: partial(measure, *row) for name, row in rows.items()}, sizes.rounds)
     return {
         "version": version_of("etcd"),
-        **{name: ratios(turns[name], turns[f"etcd_{name}"]) for name in rows if f"etcd_{name}" in rows},
+        **{name: ratios(turns[name], turns[f"etcd_{name}"]) for name in turns if f"etcd_{name}" in turns},
         "cas_get": ratios(turns["cas_get"], turns["etcd_get"]),
         "put_if_vs_put": ratios(turns["put_if"], turns["cas_put"]),
         "two_vs_put_if": ratios(turns["two"], turns["put_if"]),
