@@ -118,8 +118,8 @@ impl Cluster {
 
     /// Kills a founder, deletes its data directory, and starts it again. Its configuration stays, unless it has got a new address.
     ///
-    /// This returns when the node has the cluster's map. A founder that no member reaches before that founds a second
-    /// cluster, which nothing can prevent. So other faults must not begin earlier.
+    /// This returns when the node has the cluster's map. A founder with its first configuration founds a second
+    /// cluster if no member reaches it before that. So other faults must not begin earlier.
     ///
     /// # Errors
     ///

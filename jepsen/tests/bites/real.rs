@@ -65,7 +65,9 @@ pub async fn wipe_after_new_addresses() -> usize {
         world.cluster.move_nodes(&all).await.map_err(|error| error.to_string())?;
         world.wait_ready().await?;
         world.begin(&mut nemesis("wipe")).await?;
-        world.wait_ready().await
+        world.wait_ready().await?;
+        let crashed = world.cluster.crashed();
+        ensure(crashed.is_empty(), || format!("{crashed:?}"))
     };
     let result = check.await;
     let _ = world.cluster.stop().await;
