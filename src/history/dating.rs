@@ -170,8 +170,9 @@ impl Dating {
                 self.needed = stamp;
                 self.latest = self.latest.max(to);
             } else if after.believes(to) || (before.believes(from) && self.at <= from) {
-                // Only the date of a change can show that the clocks have not skipped a time.
-                lower(&mut self.next, (stamp.next(), WallMs(u64::MAX)));
+                // Only the date of a change can show that the clocks have not skipped a time. The date 0 shows nothing, and keeps the step
+                // ahead of the first change after it, which can have this very stamp.
+                lower(&mut self.next, (stamp.next(), WallMs(0)));
                 lower(&mut self.barred, stamp.next());
             }
         }

@@ -87,6 +87,15 @@ fn a_change_before_a_jump_back_is_restored_although_the_node_that_notes_the_step
 }
 
 #[test]
+fn the_first_change_after_a_fault_does_not_vouch_for_the_times_that_the_clocks_have_skipped() {
+    let back = step(1_300, 1_300, 300);
+    let mut dating = dating(203, &[step(1_200, 200, 1_200), back]);
+    dating.see(WallMs(199), stamp(199));
+    dating.see(WallMs(400), back.stamp.next());
+    assert_eq!(dating.cut().map_err(|unsure| unsure.fault), Err(Fault::Skipped));
+}
+
+#[test]
 fn a_fault_that_has_lasted_longer_than_the_clocks_were_off_has_no_true_time() {
     let steps = [step(200, 200, 300), step(900, 900, 800)];
     assert_eq!(restored(&steps, &[(500, 500)], 450), Err(Fault::Unknown));
