@@ -170,8 +170,8 @@ impl Dating {
                 self.needed = stamp;
                 self.latest = self.latest.max(to);
             } else if after.believes(to) || (before.believes(from) && self.at <= from) {
-                // Only the date of a change can show that the clocks have not skipped a time. The date 0 shows nothing, and keeps the step
-                // ahead of the first change after it, which can have this very stamp.
+                // A step does not prove that the clocks have shown a time, so it gets the date 0, which lies within no jump. The first
+                // change after the step can have the same stamp, and with this date the step still sorts before that change.
                 lower(&mut self.next, (stamp.next(), WallMs(0)));
                 lower(&mut self.barred, stamp.next());
             }

@@ -15,11 +15,11 @@ use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 impl ClockStep {
-    /// The step that a node notes when `known` is the greatest stamp that it knows.
+    /// Makes the step for a jump of the clocks. `known` is the greatest stamp that this node has seen.
     ///
-    /// Other nodes may have drawn greater stamps that it has not heard of, up to the later of the two times. All of them belong to the era
-    /// that ends. Otherwise a restore to a time before the step would miss their changes. The price is that clocks which were ahead
-    /// leave the stamps ahead, even if nobody wrote meanwhile.
+    /// Other nodes may have made changes with greater stamps before the jump was noticed. The step's stamp must be above those too, or a
+    /// restore to a time before the jump would miss them. So it is at least the stamp of `from` and that of `to`.
+    /// As a result, stamps stay in the future after the clocks were ahead, even if no client wrote during that fault.
     pub fn noted(known: Stamp, from: WallMs, to: WallMs) -> ClockStep {
         ClockStep { stamp: known.max(Stamp::at(from.max(to))), from, to }
     }

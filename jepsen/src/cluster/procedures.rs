@@ -126,7 +126,7 @@ impl Cluster {
     /// The node can't be started, or does not get the map within [`READY_WITHIN`].
     pub async fn replace_disk(&mut self, node: usize) -> Result<(), Error> {
         let version = self.plan().await?.map_version;
-        // From an edited list, an empty node would compute the id of another cluster.
+        // A node without data computes the cluster's id from `bootstrap.nodes`. A new address in that list would give a wrong id.
         if self.listed[node] != self.nodes[node].peer {
             let layout = self.operator.layout(&self.active()).await;
             let layout = layout.ok_or_else(|| Error::Unable("no node tells the cluster's id".into()))?;

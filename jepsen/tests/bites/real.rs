@@ -55,7 +55,7 @@ pub async fn all(wanted: &impl Fn(&str) -> bool) -> usize {
     failed
 }
 
-/// In a long run, `addresses` moves all founders sooner or later. Returns how many checks failed.
+/// Checks that the nemesis `wipe` works after all nodes have got new addresses. Returns how many checks failed.
 pub async fn wipe_after_new_addresses() -> usize {
     let Some(binary) = std::env::var_os("QUORAL_BINARY").map(PathBuf::from) else { return 0 };
     let began = Instant::now();

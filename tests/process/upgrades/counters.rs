@@ -51,7 +51,7 @@ fn dynamodb_port(node: &Node) -> SocketAddr {
     SocketAddr::new(node.client.ip(), node.client.port() + 4)
 }
 
-/// The sections that open the further interfaces of a node.
+/// The sections of the configuration that turn on Redis, DynamoDB and the HTTP API.
 pub fn sections(node: &Node) -> String {
     let (redis, dynamodb) = (redis::section(node), dynamodb_port(node));
     format!("{redis}[dynamodb]\nlisten = \"{dynamodb}\"\n[http]\napi = true\n")

@@ -74,7 +74,7 @@ fn a_change_before_a_jump_is_restored_although_its_stamp_comes_from_a_clock_that
         let read = Vec::from_iter(changes.into_iter().filter(|(_, ms)| !era.is_over_at(stamp(*ms))));
         assert_eq!([120, 190].map(|at| restored(steps, &read, at)), [Ok(1), Ok(2)], "{steps:?}");
     }
-    // The second change may have been filed after the step, so a restore reads on although it has seen no stamp that is ahead.
+    // The second change may be in a page that was written after the step. So a restore must ask for further pages.
     assert_eq!(dating(190, &[ahead]).further_times(), [185, 195].map(WallMs));
     assert_eq!(dating(1_250, &[ahead]).further_times(), []);
 }
