@@ -56,7 +56,9 @@ async fn answers_without_the_home_replica_have_the_flag_and_a_lone_node_denies_n
     assert_eq!(ask(node, "DELETE /v1/carts/ada?sort=tea", &[], "").is(204).headers["quoral-sloppy"], "true");
     get(node, "/v1/copy/ada").refuses(404, "no keyspace");
 
-    let carts = quoral_client::Client::connect([at.to_string()]).await.expect("a client").keyspace("carts");
+    // With routing, the library could ask the third node. That is a fallback too, and has no hint.
+    let builder = quoral_client::Client::builder().endpoints([at.to_string()]).routing(false);
+    let carts = builder.connect().await.expect("a client").keyspace("carts");
     let mut pages = carts.scan_key("ada").pages();
     assert_eq!(pages.next().await.expect("a page").map(|page| page.entries.len()), Some(1));
     assert!(pages.is_sloppy());
