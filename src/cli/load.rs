@@ -90,7 +90,7 @@ pub struct LoadArgs {
     /// Take the sort key from this field or column.
     #[arg(long, value_name = "NAME", requires = "key_field", value_parser = NonEmptyStringValueParser::new())]
     sort_field: Option<String>,
-    /// Take the expiry time from this field or column, in seconds since 1970.
+    /// Take the expiry time from this field or column, in seconds or milliseconds since 1970.
     #[arg(long, value_name = "NAME", requires = "key_field", value_parser = NonEmptyStringValueParser::new())]
     expiry_field: Option<String>,
     /// Read DynamoDB's typed JSON or its console's CSV.
