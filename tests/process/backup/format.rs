@@ -19,7 +19,8 @@ pub fn fixture(name: &str) -> Place {
 
 #[test]
 fn format_1_is_restored_with_its_settings_and_users() {
-    for name in ["format-1-0.3.0", "format-1-27f012a5", "format-1"].into_iter().take(effort(1, 3)) {
+    let names = ["format-1-0.3.0", "format-1-0.5.0", "format-1-27f012a5", "format-1"];
+    for name in names.into_iter().take(effort(1, names.len())) {
         println!("{name}");
         assert_restored(fixture(name));
     }
