@@ -19,6 +19,9 @@ use crate::types::units;
 
 const HEADING: &str = "Options of every subcommand";
 
+/// The first node of `quoral dev` listens here.
+pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
+
 /// The longest time that can be given, in days. That is 2 700 years. Sums of such times and the present don't overflow.
 const DURATION_MAX_DAYS: u64 = 999_999;
 
@@ -27,7 +30,7 @@ const DURATION_MAX_DAYS: u64 = 999_999;
 pub struct Global {
     /// Nodes to ask, `host:port`, tried in this order.
     #[arg(long, global = true, help_heading = HEADING, env = "QUORAL_ENDPOINTS", hide_env_values = true)]
-    #[arg(default_value = "127.0.0.1:7400", value_delimiter = ',', value_name = "HOST:PORT,…")]
+    #[arg(default_value = DEFAULT_ENDPOINT, value_delimiter = ',', value_name = "HOST:PORT,…")]
     pub endpoints: Vec<String>,
     /// Keyspace of the keys. [default: default]
     #[arg(long, global = true, help_heading = HEADING, env = "QUORAL_KEYSPACE", hide_env_values = true, value_name = "NAME")]

@@ -27,7 +27,7 @@ const EVERY: Duration = Duration::from_millis(200);
 pub enum HintsVerb {
     /// List how many hints each node keeps for each other node.
     List,
-    /// Wait until all hints that exist now are delivered, or until --timeout.
+    /// Wait until all hints that exist now are delivered. Without --timeout, there is no time limit.
     Wait,
 }
 

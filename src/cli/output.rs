@@ -20,6 +20,7 @@ pub use quoral_client::{Op, Reached};
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
+use super::global::DEFAULT_ENDPOINT;
 use super::systemd::{Priority, with_priority};
 use crate::text::escape::{one_line, printable, write_json};
 pub use crate::text::rows::parse_base64;
@@ -215,8 +216,13 @@ impl From<quoral_client::Error> for CliError {
         }
         // The first thing that new users meet when no node runs, or when it listens on another address.
         if error.is_connection_refused() {
-            error.message += ". Does a node run there? `quoral dev` starts a cluster on this machine. See also \"A client \
-                              can't connect\" in docs/trouble.md";
+            // Whoever uses another address has a cluster already.
+            let is_default = error.message.contains(&format!("{DEFAULT_ENDPOINT}:"));
+            error.message += ". Does a node run there?";
+            if is_default {
+                error.message += " `quoral dev` starts a cluster on this machine.";
+            }
+            error.message += " See also \"A client can't connect\" in docs/trouble.md";
         }
         if error.code == Code::Unimplemented && !error.is_older_node() {
             error.message = format!(

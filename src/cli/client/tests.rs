@@ -195,6 +195,7 @@ async fn with_all_endpoints_dead_nothing_was_sent() {
         assert_eq!((error.exit, error.applied), (Exit::Unavailable, Applied::No), "{error}");
         assert!(error.message.contains("can't connect"), "{error}");
         assert!(error.message.contains("Does a node run there?"), "{error}");
+        assert!(!error.message.contains("quoral dev"), "{error}");
     }
 }
 
