@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Rolling upgrades under load. Each pod comes back with another address, while DNS still has its old one.
-: "${chart:?}"
+: "${chart:?}" "${program:?}"
 
 small=config.bootstrap.partitions=16,config.dynamodb.listen=0.0.0.0:8000
 
@@ -30,7 +30,8 @@ test_the_chart_of_the_last_release_is_upgraded_three_times() {
     return
   fi
   machines a b c
-  helm_does install quoral "$old_chart" --set "$small" --wait
+  # The machines have only the image of today's program.
+  helm_does install quoral "$old_chart" --set "$small,image.tag=$("$program" --version | cut -d ' ' -f 2)" --wait
   await quoral put greeting hello
   await_rollout
   upgrades_under_load 3
