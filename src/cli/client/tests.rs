@@ -200,6 +200,16 @@ async fn with_all_endpoints_dead_nothing_was_sent() {
 }
 
 #[tokio::test]
+async fn a_refusal_at_the_default_address_says_how_to_start_a_cluster() {
+    let address = dead();
+    let mut error = quoral_client::Client::connect([&address]).await.expect_err("dead");
+    // A real cluster may listen at the default address, so the test does not call it.
+    error.message = error.message.replace(&address, crate::cli::global::DEFAULT_ENDPOINT);
+    let error = CliError::from(error);
+    assert!(error.message.contains("`quoral dev` starts a cluster"), "{error}");
+}
+
+#[tokio::test]
 async fn a_node_that_is_starting_is_passed_over_even_by_a_write() {
     let starting = Node::start(UNAVAILABLE);
     let node = Node::start(Does::Answers);
