@@ -12,15 +12,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::{Access, Client};
 use super::login::LoginArgs;
-use super::output::{CliError, CliResult, Exit, Output};
+use super::output::{CliError, CliResult, DEFAULT_ENDPOINT, Exit, Output};
 use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::limits::TIMEOUT_DEFAULT;
 use crate::types::units;
 
 const HEADING: &str = "Options of every subcommand";
-
-/// The first node of `quoral dev` listens here.
-pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 
 /// The longest time that can be given, in days. That is 2 700 years. Sums of such times and the present don't overflow.
 const DURATION_MAX_DAYS: u64 = 999_999;

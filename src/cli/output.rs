@@ -20,12 +20,14 @@ pub use quoral_client::{Op, Reached};
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
-use super::global::DEFAULT_ENDPOINT;
 use super::systemd::{Priority, with_priority};
 use crate::text::escape::{one_line, printable, write_json};
 pub use crate::text::rows::parse_base64;
 use crate::types::error::{Applied, Invalid};
 use crate::wire::failure::code_name;
+
+/// The first node of `quoral dev` listens here.
+pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 
 /// The format in which answers are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

@@ -204,7 +204,7 @@ async fn a_refusal_at_the_default_address_says_how_to_start_a_cluster() {
     let address = dead();
     let mut error = quoral_client::Client::connect([&address]).await.expect_err("dead");
     // A real cluster may listen at the default address, so the test does not call it.
-    error.message = error.message.replace(&address, crate::cli::global::DEFAULT_ENDPOINT);
+    error.message = error.message.replace(&address, crate::cli::output::DEFAULT_ENDPOINT);
     let error = CliError::from(error);
     assert!(error.message.contains("`quoral dev` starts a cluster"), "{error}");
 }
