@@ -218,7 +218,7 @@ impl From<quoral_client::Error> for CliError {
         }
         // The first thing that new users meet when no node runs, or when it listens on another address.
         if error.is_connection_refused() {
-            // Whoever names another address most likely has a cluster already.
+            // A user who has changed the default address most likely has a cluster, and needs no advice on starting one.
             let is_default = error.message.contains(&format!("{DEFAULT_ENDPOINT}:"));
             error.message += ". Does a node run there?";
             if is_default {

@@ -203,7 +203,7 @@ async fn with_all_endpoints_dead_nothing_was_sent() {
 async fn a_refusal_at_the_default_address_says_how_to_start_a_cluster() {
     let address = dead();
     let mut error = quoral_client::Client::connect([&address]).await.expect_err("dead");
-    // A real cluster may listen at the default address, so the test does not call it.
+    // A developer's cluster may listen at the default address. So the test only writes that address into the error.
     error.message = error.message.replace(&address, crate::cli::output::DEFAULT_ENDPOINT);
     let error = CliError::from(error);
     assert!(error.message.contains("`quoral dev` starts a cluster"), "{error}");

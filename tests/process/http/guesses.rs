@@ -56,7 +56,7 @@ async fn answers_without_the_home_replica_have_the_flag_and_a_lone_node_denies_n
     assert_eq!(ask(node, "DELETE /v1/carts/ada?sort=tea", &[], "").is(204).headers["quoral-sloppy"], "true");
     get(node, "/v1/copy/ada").refuses(404, "no keyspace");
 
-    // With routing, the library could ask the third node. That is a fallback too, and has no hint.
+    // Only the node `at` has stored the row. With routing, the library could ask the other live node, which would find nothing.
     let builder = quoral_client::Client::builder().endpoints([at.to_string()]).routing(false);
     let carts = builder.connect().await.expect("a client").keyspace("carts");
     let mut pages = carts.scan_key("ada").pages();
