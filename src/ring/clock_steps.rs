@@ -18,7 +18,7 @@ impl ClockStep {
     /// Makes the step for a jump of the clocks. `known` is the greatest stamp that this node has seen.
     ///
     /// Other nodes may have made changes with greater stamps before the jump was noticed. The step's stamp must be above those too, or a
-    /// restore to a time before the jump would miss them. So it is at least the stamp of `from` and that of `to`.
+    /// restore to a time before the jump would miss them. So the stamp covers the times before and after the jump, `from` and `to`.
     /// As a result, stamps stay in the future after the clocks were ahead, even if no client wrote during that fault.
     pub fn noted(known: Stamp, from: WallMs, to: WallMs) -> ClockStep {
         ClockStep { stamp: known.max(Stamp::at(from.max(to))), from, to }

@@ -286,7 +286,8 @@ pub fn refine(mut row: Row, sort_field: Option<&str>, expiry_field: Option<&str>
     {
         let text = given.text(name)?;
         let time = text.parse::<f64>().ok().filter(|time| time.is_finite()).ok_or_else(|| {
-            Invalid::new(name, format!("is {}, must be seconds since 1970", excerpt(text.as_bytes())))
+            let given = excerpt(text.as_bytes());
+            Invalid::new(name, format!("is {given}, must be seconds or milliseconds since 1970"))
         })?;
         // For "never", tables use 0, -1, or the seconds of the year 9999 and later.
         row.expires_at_ms = match time as u64 {

@@ -420,7 +420,10 @@ fn a_field_of_expiry_has_seconds_or_milliseconds() {
     for ttl in ["null", "\"\"", "0", "-1", "253402300799", "999999999999"] {
         assert_eq!(expiry(ttl).expect(ttl).expires_at_ms, None);
     }
-    assert!(expiry("\"2030-01-01\"").is_err() && expiry("\"NaN\"").is_err());
+    for ttl in ["\"2030-01-01\"", "\"NaN\""] {
+        let problem = format!("{:?}", expiry(ttl).expect_err(ttl));
+        assert!(problem.contains("seconds or milliseconds"), "{problem}");
+    }
 }
 
 proptest! {
