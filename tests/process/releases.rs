@@ -23,8 +23,10 @@ pub const LEVEL_10: &str = "68054dce153c399f0b7cadc89ab4e3c20d8df510";
 pub const RELEASE_0_3: &str = "72f9c7f15a544062966f9ff66fb70461ec658c09";
 /// The release 0.4.0, which has level 14.
 pub const RELEASE_0_4: &str = "e7ad0a90b65cda528c8ac49aa38e5909824db766";
+/// The release 0.5.0, which has level 15.
+pub const RELEASE_0_5: &str = "d0d8d2f3ad09fb8b8fb2e1b193da5d6ddcbff413";
 /// The release from which CI upgrades. Its dependencies are mostly those of today.
-const LAST_RELEASE: &str = RELEASE_0_4;
+const LAST_RELEASE: &str = RELEASE_0_5;
 
 /// Runs a command, which must succeed. If it does not, returns the last lines of what it has said.
 pub fn run(command: &mut Command) -> Result<(), String> {

@@ -23,7 +23,9 @@ use self::counters::Counters;
 use crate::client::{MARGIN, channel};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, in_one_line, said};
 use crate::load::{Load, Plan, Report, missing};
-use crate::releases::{LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, RELEASE_0_3, RELEASE_0_4, binary_of, run};
+use crate::releases::{
+    LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, binary_of, run,
+};
 
 const WITHIN: Duration = Duration::from_secs(60);
 /// How long all nodes must run the newer release before the level rises.
@@ -182,15 +184,16 @@ async fn assert_nothing_is_missing(cluster: &mut Cluster, report: &Report) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check upgrade runs it"]
 async fn a_cluster_of_the_last_release_is_upgraded_while_it_serves() {
-    let Some(old) = binary_of(RELEASE_0_4) else { return };
-    let (mut cluster, report) = upgrade(&old, 14).await;
+    let Some(old) = binary_of(RELEASE_0_5) else { return };
+    let (mut cluster, report) = upgrade(&old, 15).await;
     assert_nothing_is_missing(&mut cluster, &report).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check full runs it"]
 async fn a_cluster_of_each_older_release_is_upgraded_while_it_serves() {
-    for (release, level) in [(RELEASE_0_1, 3), (LEVEL_7, 7), (LEVEL_10, 10), (RELEASE_0_3, 13)] {
+    let releases = [(RELEASE_0_1, 3), (LEVEL_7, 7), (LEVEL_10, 10), (RELEASE_0_3, 13), (RELEASE_0_4, 14)];
+    for (release, level) in releases {
         println!("from {release}");
         let Some(old) = binary_of(release) else { continue };
         let (mut cluster, report) = upgrade(&old, level).await;

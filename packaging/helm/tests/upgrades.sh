@@ -23,10 +23,10 @@ test_it_is_installed_and_upgraded() {
   upgrades_under_load 1
 }
 
-test_the_chart_of_the_last_release_is_upgraded_three_times() {
+test_the_chart_of_release_0_4_is_upgraded_three_times() {
   local old_chart
   if ! old_chart=$(chart_of c760d36f); then
-    echo "SKIPPED: upgrades from the last release of the Helm chart: this clone lacks its commit"
+    echo "SKIPPED: upgrades from the Helm chart of 0.4.0: this clone lacks its commit"
     return
   fi
   machines a b c
