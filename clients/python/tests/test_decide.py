@@ -29,7 +29,7 @@ BUSY = FailedAttempt("RESOURCE_EXHAUSTED", "busy", NO, retry_after=0.1)
 def attempts(
     repeatable: bool = True, reads: bool = False, endpoints: int = 3, deadline: float = 10.0
 ) -> Attempts:
-    return Attempts(deadline, reads=reads, repeatable=repeatable, endpoints=endpoints)
+    return Attempts(0.0, deadline, reads=reads, repeatable=repeatable, endpoints=endpoints)
 
 
 def is_retried_without_budget(
@@ -142,6 +142,13 @@ class AttemptsTest(unittest.TestCase):
         self.assertIsNone(
             self.after(attempts(deadline=0.1), BUSY, chance=0.0), "the delay ends after the deadline"
         )
+
+    def test_no_retry_begins_just_before_the_deadline(self) -> None:
+        for deadline, now, is_retried in [(10.0, 9.8, True), (10.0, 9.95, False), (0.1, 0.08, True), (0.1, 0.095, False)]:
+            wait = self.after(attempts(deadline=deadline), TOLD, now=now, chance=0.0)
+            self.assertEqual(wait is not None, is_retried, (deadline, now))
+            wait = self.after(attempts(deadline=deadline), REFUSED, now=now, chance=0.0)
+            self.assertIsNotNone(wait, "no node has given a reason that a timeout could hide")
 
     def test_the_budget_stops_retries_that_load_the_cluster(self) -> None:
         for failure in (TOLD, BUSY):
@@ -273,6 +280,15 @@ class FailoverTest(unittest.TestCase):
             put.send((call, LOST))
             self.assertNotEqual(put.send(None).endpoint, 0, "after a pause the put goes to another node")
 
+    def test_a_pause_that_ends_too_late_leaves_the_reason_of_the_node(self) -> None:
+        script = Scripted([])
+        put = script.core.put(types.Put("k", "v"), script.now + 5)
+        put.send((put.send(None), TOLD))
+        script.now += 4.95
+        with self.assertRaises(Unavailable) as raised:
+            put.send(None)
+        self.assertEqual(raised.exception.required, 2)
+
 
 class HedgeTest(unittest.TestCase):
     def test_a_second_node_answers_for_a_silent_one(self) -> None:
@@ -386,7 +402,7 @@ class HedgeTest(unittest.TestCase):
         endpoints, budget = Endpoints(3), Budget(1.0)
         while budget.take(1.0):
             pass
-        attempts = decide.Attempts(5.0, reads=True, repeatable=False, endpoints=3, hedged=True)
+        attempts = decide.Attempts(0.0, 5.0, reads=True, repeatable=False, endpoints=3, hedged=True)
         attempts.in_progress.append(0)
         self.assertFalse(attempts.may_hedge(1.0, endpoints, budget), "all nodes are silent")
         endpoints.answered(1, 0.99)

@@ -234,6 +234,7 @@ class Core:
             self._budget.request(began)
             farthest = self._endpoints.farthest()
         attempts = Attempts(
+            began,
             deadline,
             reads=reads,
             repeatable=repeatable,
@@ -256,11 +257,12 @@ class Core:
             if ended is None:
                 now = self._clock()
                 limit = deadline - now
-                if limit <= 0 and attempts.in_progress:
+                is_too_late = attempts.is_too_late(now)
+                if is_too_late and attempts.in_progress:
                     # The call in progress may still be applied, so its outcome decides. It ends at the deadline too.
                     ended = yield Wait(None)
                     continue
-                if limit <= 0:
+                if is_too_late:
                     if attempts.failures:
                         raise wire.error_of(attempts.failure_to_report(), attempts.applied(), keyspace)
                     raise Unavailable("the request's time was over before a node could be asked")

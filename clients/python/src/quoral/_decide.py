@@ -4,6 +4,7 @@ Both clients use this code. The caller passes the time, in seconds on a monotoni
 from 0 to 1, so tests can choose them.
 
 1. Each attempt has all the time that is left. The deadline holds: no attempt lasts longer, and no wait ends after it.
+   Once a node has refused the request, no attempt begins just before the deadline: its timeout would hide the reason.
 2. A request that may have been applied is sent again only if it is a read or a write with a request id.
 3. A request that was surely not applied is sent again if another node or a later moment can help: the node
    was unreachable, overloaded or too slow.
@@ -53,6 +54,9 @@ BUDGET_PER_SECOND = 1.0
 #: The node's own deadline is this share of the attempt's time. So the node can still answer with an error
 #: that says more than a time-out does.
 NODE_SHARE = 0.9
+#: After a refusal, an attempt needs more than this many seconds, or this share of the request's time if that is less.
+RETRY_TIME_MIN = 0.1
+RETRY_SHARE_MIN = 0.1
 
 #: If a node is silent for this many seconds, another one is asked as well.
 HEDGE_AFTER = 0.075
@@ -293,6 +297,7 @@ class Attempts:
 
     def __init__(
         self,
+        began: float,
         deadline: float,
         *,
         reads: bool,
@@ -303,6 +308,7 @@ class Attempts:
         farthest: float = 0.0,
     ) -> None:
         self.deadline = deadline
+        self._retries_until = deadline - min(RETRY_TIME_MIN, (deadline - began) * RETRY_SHARE_MIN)
         #: Endpoints that have been asked and have not answered yet, in the order in which they were asked.
         self.in_progress: List[int] = []
         #: Until then no other attempt may begin, unless the node has answered.
@@ -320,6 +326,11 @@ class Attempts:
         self.hedged_from = -math.inf if hedged else math.inf
         #: Whether the message has more than `LARGE_BYTES`. The caller sets it before it asks about a hedge.
         self.is_large = False
+
+    def is_too_late(self, time: float) -> bool:
+        """Whether no attempt may begin at this time (rule 1)."""
+        was_refused = any(failure.details for failure in self.failures)
+        return time >= (self._retries_until if was_refused else self.deadline)
 
     def patience(self, now: float) -> Optional[float]:
         """Seconds after which another endpoint may be asked while this one is silent; None means never."""
@@ -397,7 +408,7 @@ class Attempts:
         if failure.sent and failure.details is None:
             # This error does not come from the node, which may still get the request.
             wait = max(wait, self.alone_until - now)
-        if now + wait >= self.deadline:
+        if self.is_too_late(now + wait):
             return None
         if failure.sent and not self._is_failover(now, endpoints) and not budget.take(now):
             return None

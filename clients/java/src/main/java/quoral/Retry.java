@@ -16,7 +16,8 @@ import quoral.v1.ClockReading;
  *
  * <ol>
  *   <li>Each attempt has all of the remaining time. When the latest one stalls, a hedge goes to another node, and the first
- *       answer wins. No attempt or pause lasts beyond the deadline.
+ *       answer wins. No attempt or pause lasts beyond the deadline. Once a node has refused the request, no retry begins
+ *       just before the deadline: its timeout would hide the reason.
  *   <li>While an attempt may have been applied, or still can be, no later one is the first, and the final error says so.
  *   <li>Only the very first attempt has {@code first_sent}. Unless the node refuses it, no other one follows for 75 ms.
  *   <li>"Not applied" does not count from an attempt that a later one has overtaken, because that one may still be applied.
@@ -28,6 +29,8 @@ final class Retry<A> {
   enum Kind { READ, REPEATABLE_WRITE, SINGLE_WRITE }
 
   private static final long ALONE_NANOS = TimeUnit.MILLISECONDS.toNanos(75);
+  /** After a refusal, a retry needs this much time, or a tenth of the request's time if that is less. */
+  private static final long ANSWER_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
 
   private final Operation operation;
   private final Nodes nodes;
@@ -95,10 +98,11 @@ final class Retry<A> {
     if (nodes.isClosed.get()) {
       return fail(QuoralException.closed(isInDoubt));
     }
-    if (deadline.isExpired() && !hasWaited) {
+    boolean isTooLate = isTooLateAfter(0);
+    if (isTooLate && !hasWaited) {
       return fail(reported == null ? QuoralException.late() : reported);
     }
-    Node node = deadline.isExpired() ? null : nodes.pick(hash, tried);
+    Node node = isTooLate ? null : nodes.pick(hash, tried);
     if (node != null) {
       return start(node);
     }
@@ -217,13 +221,20 @@ final class Retry<A> {
       return fail(error);
     }
     long pause = note(error);
-    if (isFinal || pause >= Operation.left(deadline)) {
+    if (isFinal || isTooLateAfter(pause)) {
       return fail(reported);
     }
     if (node != null) {
       nodes.events.retry(node.address, error.summary());
     }
     return () -> nodes.threads.sleep(pause).thenRun(() -> next(false));
+  }
+
+  private boolean isTooLateAfter(long pause) {
+    long left = Operation.left(deadline);
+    boolean wasRefused = reported != null && reported.isAnswer();
+    long forAnswer = wasRefused ? Math.min(ANSWER_NANOS, (left + System.nanoTime() - began) / 10) : 0;
+    return pause >= left - forAnswer;
   }
 
   /** Returns the pause before the next attempt. */

@@ -8,14 +8,18 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.google.protobuf.Any;
+import com.google.rpc.RetryInfo;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.protobuf.StatusProto;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.ResourceBundle;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.AfterEach;
@@ -24,8 +28,10 @@ import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import quoral.v1.AddRequest;
+import quoral.v1.Applied;
 import quoral.v1.ClockReading;
 import quoral.v1.ConditionalResponse;
+import quoral.v1.Failure;
 import quoral.v1.KvGrpc;
 
 /** Hedges, discovery and events, in orders that the conformance suite can't force. Its logger always throws. */
@@ -163,6 +169,26 @@ class FailoverTest {
           () -> cluster.call(Duration.ofSeconds(2), kv -> kv.add(AddRequest.getDefaultInstance())));
       assertEquals(Status.Code.DEADLINE_EXCEEDED, error.getStatus().getCode());
     }
+  }
+
+  /** The first run loads classes for so long that its pause ends after the deadline. */
+  @RepeatedTest(3)
+  void noRetryBeginsJustBeforeTheDeadline() {
+    awaitBoth();
+    Operation write = new Operation(nodes, "default", LONG.toMillis());
+    CompletableFuture<Void> result = Retry.request(write, 0, Retry.Kind.REPEATABLE_WRITE, at -> {
+      // A client that took this pause would outlast the test's time limit.
+      Duration pause = Duration.ofNanos(Operation.left(write.deadline)).minusMillis(90);
+      var delay = com.google.protobuf.Duration.newBuilder().setSeconds(pause.getSeconds()).setNanos(pause.getNano());
+      var busy = com.google.rpc.Status.newBuilder()
+          .setCode(Status.Code.RESOURCE_EXHAUSTED.value())
+          .addDetails(Any.pack(Failure.newBuilder().setApplied(Applied.NO).build()))
+          .addDetails(Any.pack(RetryInfo.newBuilder().setRetryDelay(delay).build()));
+      return CompletableFuture.failedFuture(StatusProto.toStatusRuntimeException(busy.build()));
+    });
+    var error = (QuoralException) assertThrows(CompletionException.class, result::join).getCause();
+    assertEquals(Status.Code.RESOURCE_EXHAUSTED, error.code());
+    assertFalse(error.mayHaveApplied());
   }
 
   @Test
