@@ -329,7 +329,8 @@ pub fn run(arguments: &[&str], within: Duration) -> (Output, Duration) {
 pub fn cli(endpoints: &[SocketAddr], arguments: &[&str]) -> (Output, Duration) {
     let endpoints: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
     let endpoints = endpoints.join(",");
-    run(&[&["--endpoints", &endpoints], arguments].concat(), Duration::from_secs(20))
+    // The limit only ends a command that hangs. A test of speed looks at the time that is returned.
+    run(&[&["--endpoints", &endpoints], arguments].concat(), Duration::from_secs(120))
 }
 
 /// The stdout and stderr of a process, as one text.

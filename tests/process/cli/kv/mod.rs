@@ -398,11 +398,12 @@ async fn bench_has_the_workloads_of_ycsb() {
     ] {
         // The keyspace is named, so every row that was written or inserted must be deleted.
         let bench = ["bench", "--workload", workload, "--keyspace", "default", "-o", "json"];
-        let size = ["--keys", "200", "--ops", "400", "--warmup", "0"];
+        // With the usual concurrency, scans would queue in the fake node until they time out on a busy machine.
+        let size = ["--keys", "200", "--ops", "400", "--warmup", "0", "--concurrency", "4"];
         let done = world.run(&[&bench[..], &size].concat()).await.exits(0).json();
         assert_eq!(
-            fields_of(&done, &["ops", "not_found", "value_bytes"]),
-            json!([400, 0, 1000]),
+            fields_of(&done, &["ops", "errors", "not_found", "value_bytes"]),
+            json!([400, {}, 0, 1000]),
             "{workload}"
         );
         let latencies = done["latency_us"].as_object().expect("by operation");
