@@ -448,7 +448,7 @@ class BlockingClientTest(unittest.TestCase):
         for node in (0, 1):
             cluster.kill(node)
 
-        def put_names_the_cause() -> bool:
+        def put() -> Optional[quoral.QuoralError]:
             began = time.monotonic()
             error = error_of(lambda: self.client.put(key, "v", timeout=2))
             self.assertLess(time.monotonic() - began, 5)
@@ -457,10 +457,12 @@ class BlockingClientTest(unittest.TestCase):
             self.assertIs(
                 error.applied, Applied.NO if isinstance(error, quoral.Unavailable) else Applied.MAYBE
             )
-            return (type(error), error.code, error.required) == (quoral.Unavailable, "UNAVAILABLE", 2)
+            return error
 
-        # A node that stalls during the last attempt may still report a timeout instead.
-        await_true(put_names_the_cause)
+        await_true(lambda: isinstance(put(), quoral.Unavailable))
+        error = put()
+        assert error is not None
+        self.assertEqual((error.code, error.required), ("UNAVAILABLE", 2))
 
     def test_with_no_node_nothing_was_applied(self) -> None:
         # The port is free again after the `with` block.
