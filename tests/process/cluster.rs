@@ -329,7 +329,7 @@ pub fn run(arguments: &[&str], within: Duration) -> (Output, Duration) {
 pub fn cli(endpoints: &[SocketAddr], arguments: &[&str]) -> (Output, Duration) {
     let endpoints: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
     let endpoints = endpoints.join(",");
-    // The limit only ends a command that hangs. A test of speed looks at the time that is returned.
+    // This timeout only stops a command that hangs. To test speed, check the returned duration.
     run(&[&["--endpoints", &endpoints], arguments].concat(), Duration::from_secs(120))
 }
 

@@ -398,7 +398,7 @@ async fn bench_has_the_workloads_of_ycsb() {
     ] {
         // The keyspace is named, so every row that was written or inserted must be deleted.
         let bench = ["bench", "--workload", workload, "--keyspace", "default", "-o", "json"];
-        // With the usual concurrency, scans would queue in the fake node until they time out on a busy machine.
+        // On a busy machine the fake node is too slow for the default of 64 scans at once, and some fail.
         let size = ["--keys", "200", "--ops", "400", "--warmup", "0", "--concurrency", "4"];
         let done = world.run(&[&bench[..], &size].concat()).await.exits(0).json();
         assert_eq!(

@@ -171,13 +171,13 @@ class FailoverTest {
     }
   }
 
-  /** The first run loads classes for so long that its pause ends after the deadline. */
+  /** The first repetition proves nothing, because loading classes takes longer than the 90 ms below. */
   @RepeatedTest(3)
   void noRetryBeginsJustBeforeTheDeadline() {
     awaitBoth();
     Operation write = new Operation(nodes, "default", LONG.toMillis());
     CompletableFuture<Void> result = Retry.request(write, 0, Retry.Kind.REPEATABLE_WRITE, at -> {
-      // A client that took this pause would outlast the test's time limit.
+      // The node asks for a retry 90 ms before the deadline. If the client waits for that, the test times out.
       Duration pause = Duration.ofNanos(Operation.left(write.deadline)).minusMillis(90);
       var delay = com.google.protobuf.Duration.newBuilder().setSeconds(pause.getSeconds()).setNanos(pause.getNano());
       var busy = com.google.rpc.Status.newBuilder()
