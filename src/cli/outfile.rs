@@ -5,7 +5,7 @@
 //!    it is complete. Until then, other processes see the old contents. If the disk gets full, the old
 //!    contents stay as they were.
 //! 2. The draft has the owner and the permissions of the file that it replaces before anything is written to
-//!    it.
+//!    it. A new file is only for its owner, because most have keys and values.
 //! 3. A symlink stays. The file that it leads to is replaced, or created if there is none.
 //! 4. A pipe, a device, a terminal or `/dev/stdout` is written into.
 //! 5. A plain file is written into, too, if it can't be replaced by a new one: because it has other names
@@ -15,7 +15,7 @@
 //! This code makes nothing durable. A caller that needs that must sync the draft before it publishes the
 //! draft.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
@@ -27,6 +27,8 @@ use super::output::CliError;
 
 /// How many symlinks are followed, one after the other. Linux has the same limit.
 const LINKS_MAX: u32 = 40;
+/// The mode of a new file with data.
+pub const PRIVATE: u32 = 0o600;
 
 /// An open output file.
 pub enum OutFile {
@@ -48,8 +50,17 @@ pub struct Draft {
 
 /// Replaces the contents of the file at `path`.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    write_with_mode(path, bytes, PRIVATE)
+}
+
+/// Like [`write`], for contents that have no keys or values. The umask decides who may read a new file.
+pub fn write_public(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    write_with_mode(path, bytes, 0o666)
+}
+
+fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CliError> {
     let failed = |error| CliError::file(path, &error);
-    match open(path, ".new")? {
+    match open_with_mode(path, ".new", mode)? {
         OutFile::AsItIs(mut file) => file.write_all(bytes).map_err(failed),
         OutFile::Draft(mut file, draft) => {
             let written = file.set_len(0).and_then(|()| file.write_all(bytes));
@@ -66,6 +77,10 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
 
 /// Opens the file that `path` leads to. The name of a draft ends in `ending`.
 pub fn open(path: &Path, ending: &str) -> Result<OutFile, CliError> {
+    open_with_mode(path, ending, PRIVATE)
+}
+
+fn open_with_mode(path: &Path, ending: &str, mode: u32) -> Result<OutFile, CliError> {
     let failed = |error| CliError::file(path, &error);
     let target = behind(path).map_err(failed)?;
     let old = match fs::metadata(&target) {
@@ -79,7 +94,7 @@ pub fn open(path: &Path, ending: &str) -> Result<OutFile, CliError> {
     let path = beside(&target, ending);
     let draft = match &old {
         Some(old) if has_other_names_or_rights(&target, old) => Err(ErrorKind::PermissionDenied.into()),
-        old => open_draft(&path, old.as_ref()),
+        old => open_draft(&path, old.as_ref(), mode),
     };
     match draft {
         Ok(file) => Ok(OutFile::Draft(file, Draft { path, target })),
@@ -148,18 +163,22 @@ fn has_other_names_or_rights(path: &Path, file: &Metadata) -> bool {
     file.nlink() > 1 || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 0]).is_ok()
 }
 
-/// Opens or creates a draft with the owner and the permissions of `old`.
-fn open_draft(path: &Path, old: Option<&Metadata>) -> io::Result<File> {
+/// Opens or creates a draft with the owner and the permissions of `old`, or else with at most `mode`.
+fn open_draft(path: &Path, old: Option<&Metadata>, mode: u32) -> io::Result<File> {
     let file = OpenOptions::new()
         .create(true)
         .write(true)
         .truncate(false)
-        .mode(old.map_or(0o666, |old| old.mode() & 0o666))
+        .mode(old.map_or(mode, |old| old.mode() & 0o666))
         // Symlinks are refused. Other users may be able to write to this directory, and could have put a
         // symlink with this name there.
         .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
         .open(path)?;
-    let Some(old) = old else { return Ok(file) };
+    let Some(old) = old else {
+        // An earlier run may have left the draft with more rights. Some file systems have no modes.
+        let _ = file.set_permissions(Permissions::from_mode(file.metadata()?.mode() & mode));
+        return Ok(file);
+    };
     match give_rights(&file, old) {
         Ok(()) => Ok(file),
         Err(error) => {

@@ -11,7 +11,9 @@
 //! To complete a key, only the first 1 000 records are searched.
 
 use std::ffi::OsString;
+use std::fs::DirBuilder;
 use std::io::{ErrorKind, IsTerminal as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use clap::{Args, Command};
@@ -172,7 +174,7 @@ fn is_end(line: &str) -> bool {
 fn history() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let directory = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?.join("quoral");
-    std::fs::create_dir_all(&directory).ok()?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&directory).ok()?;
     Some(directory.join("history"))
 }
 

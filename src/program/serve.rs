@@ -26,6 +26,7 @@ use crate::cli::output::{CliError, CliResult, Exit};
 use crate::cli::signals::{closed_terminal, parent_gone};
 use crate::cli::systemd;
 use crate::node::config::Checked;
+use crate::node::host::datadir::keep_new_files_private;
 use crate::node::host::owner::{act_as_caller, act_as_owner_of};
 use crate::node::host::progress::Progress;
 use crate::node::lifecycle;
@@ -64,6 +65,7 @@ impl ServeArgs {
         // The user of the process must be changed before any thread that writes files starts, because a
         // thread inherits its user.
         act_as_owner_of(&config.node.data_dir);
+        keep_new_files_private();
         let runtime =
             runtime(config.runtime.threads).map_err(|error| CliError::io("the async runtime", &error))?;
         runtime.spawn(log.clone().summarize_regularly());

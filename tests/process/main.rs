@@ -55,6 +55,7 @@ mod lost;
 mod lost_decision;
 mod members;
 mod metrics;
+mod modes;
 #[path = "../rooms/mounts.rs"]
 mod mounts;
 mod next_steps;

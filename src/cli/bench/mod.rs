@@ -250,7 +250,7 @@ impl BenchArgs {
             output::print(report::text(plan, measured, builds))?;
         }
         if let Some(path) = &self.plot {
-            outfile::write(path, plot::svg(&plan.title(), measured).as_bytes())?;
+            outfile::write_public(path, plot::svg(&plan.title(), measured).as_bytes())?;
         }
         if measured.done() == 0 {
             let kinds: Vec<String> =

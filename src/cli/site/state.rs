@@ -9,7 +9,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use crate::cli::outfile;
@@ -31,7 +31,7 @@ pub fn read(path: &Path) -> Result<Cursors, CliError> {
 /// Returns `None` if another mirror holds the lock or has just replaced the file. It does not wait for the lock,
 /// because a paused process could hold it for ever.
 fn try_lock(path: &Path) -> io::Result<Option<File>> {
-    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    let file = File::options().write(true).create(true).truncate(false).mode(outfile::PRIVATE).open(path)?;
     // Other errors are ignored, so that a single mirror still works on a file system that does not support locks.
     if let Err(TryLockError::WouldBlock) = file.try_lock() {
         return Ok(None);

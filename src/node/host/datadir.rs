@@ -28,6 +28,7 @@
 pub mod aside;
 mod error;
 mod identity;
+mod modes;
 
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -40,6 +41,7 @@ use self::aside::{ASIDE, PEERS, STORAGE};
 pub use self::error::{DataDirError, IDENTITY};
 use self::identity::IDENTITY_TMP;
 pub use self::identity::Identity;
+pub use self::modes::keep_new_files_private;
 use crate::ring::release::ReleaseLevel;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use crate::types::time::WallMs;
@@ -108,6 +110,10 @@ impl DataDir {
             return Err(DataDirError::OtherNode { path, found: identity.node_id, expected: node });
         }
         identity::mend(&path, identity);
+        // Some file systems have no modes.
+        if let Err(error) = modes::correct(&path, &[LOCK, IDENTITY, IDENTITY_TMP, PEERS, STORAGE, ASIDE]) {
+            tracing::warn!(%error, "other users of this machine may be able to read node.data_dir");
+        }
         Ok(DataDir::locked(path, identity, fresh, lock))
     }
 

@@ -22,7 +22,7 @@ struct AuditFile(PathBuf);
 
 impl AuditFile {
     fn open(&self) -> io::Result<File> {
-        OpenOptions::new().append(true).create(true).mode(0o640).open(&self.0)
+        OpenOptions::new().append(true).create(true).mode(0o600).open(&self.0)
     }
 }
 

@@ -164,7 +164,7 @@ impl Site {
             if let Some(text) = &node.missing {
                 let dir = node.config_file.parent().unwrap_or(&self.dir);
                 std::fs::create_dir_all(dir).map_err(|error| CliError::file(dir, &error))?;
-                outfile::write(&node.config_file, text.as_bytes())?;
+                outfile::write_public(&node.config_file, text.as_bytes())?;
             }
         }
         Ok(())

@@ -18,7 +18,7 @@ use std::path::Path;
 
 use crate::cli::output::{CliError, Exit};
 use crate::node::cluster::maps::stored_map;
-use crate::node::host::datadir::{DataDir, DataDirError, Identity};
+use crate::node::host::datadir::{DataDir, DataDirError, Identity, keep_new_files_private};
 use crate::node::host::owner::act_as_owner_of;
 use crate::replica::stored::{self, LoadError, Stored};
 use crate::ring::layout::ClusterMap;
@@ -62,6 +62,7 @@ impl Offline {
     /// Locks and opens the data directory of a stopped node.
     pub fn open(path: &Path) -> Result<Offline, CliError> {
         act_as_owner_of(path);
+        keep_new_files_private();
         let dir = DataDir::open_existing(path).map_err(|error| match error {
             DataDirError::InUse(_) => CliError::error(format!(
                 "--data-dir: {error}: stop that node first. Without --data-dir, `quoral inspect record` and the like ask the running cluster"
