@@ -14,7 +14,7 @@ use quoral::frontend::grpc::direct::{DirectAnswer, DirectCall, DirectCalls};
 use quoral::frontend::grpc::goaway::GoAway;
 use quoral::frontend::grpc::http2::{self, KeepAlive, Services};
 use quoral::frontend::grpc::{malformed, server};
-use quoral::frontend::http::health::{self, HttpState};
+use quoral::frontend::http::health::{self, HttpState, Reader};
 use quoral::frontend::http::routes::HttpRoutes;
 use quoral::frontend::http::server as http_server;
 use quoral::net::transport::Connection;
@@ -90,7 +90,7 @@ impl Guarded for Handlers {
 }
 
 impl HttpState for Handlers {
-    fn ready(&self) -> Result<String, String> {
+    fn ready(&self, _: Reader) -> Result<String, String> {
         self.note("/readyz");
         Ok("ready".into())
     }

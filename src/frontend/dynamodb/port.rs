@@ -77,7 +77,7 @@ impl Routes for Port {
             let is_check = is_root || (head.uri.path() == "/" && wants_majority(&head.uri));
             let mut response = match head.method {
                 Method::POST if is_root => self.post(permit, caller, &head, &mut body).await,
-                Method::GET | Method::HEAD if is_check => match self.health.check(&head.uri) {
+                Method::GET | Method::HEAD if is_check => match self.health.check(caller, &head.uri) {
                     Ok(how) => format!("healthy: {how}\n").into_response(),
                     Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
                 },

@@ -4,6 +4,7 @@
 //! A node that is cut off stays ready, because it can still serve sloppy requests. `/readyz?majority` fails on it.
 //!
 //! The two health checks need neither TLS nor a login, because probes have no secrets. `/metrics` needs the right `monitor`.
+//! So the reason why a node is not ready names nodes and addresses only for a caller who may make requests.
 
 use std::sync::Arc;
 
@@ -17,17 +18,28 @@ use crate::api::Guarded;
 use crate::security::login::{Caller, Transport};
 use crate::types::error::Cause;
 
+/// Who reads the answer of a health check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reader {
+    /// A caller who has logged in, or needs no login.
+    User,
+    /// Any other caller. It must not learn the names and addresses of nodes.
+    Stranger,
+}
+
 /// What a node reports to programs that monitor it. The node implements this trait.
 pub trait HttpState: Guarded {
     /// A few words about the state of the node: `Ok` if it serves requests, else the reason why it does not.
-    fn ready(&self) -> Result<String, String>;
+    fn ready(&self, reader: Reader) -> Result<String, String>;
     /// All metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 
     /// Like [`HttpState::ready`], but the address may ask for a majority too.
-    fn check(&self, uri: &Uri) -> Result<String, String> {
-        let how = self.ready()?;
-        if wants_majority(uri) && (self.guard().may_be_behind)() {
+    fn check(&self, caller: &Caller, uri: &Uri) -> Result<String, String> {
+        let guard = self.guard();
+        let is_user = guard.identify(&guard.map(), caller).is_ok();
+        let how = self.ready(if is_user { Reader::User } else { Reader::Stranger })?;
+        if wants_majority(uri) && (guard.may_be_behind)() {
             return Err("no majority: it is cut off from the other nodes, or still waits for them".into());
         }
         Ok(how)
@@ -48,8 +60,12 @@ pub fn router(state: Arc<dyn HttpState>) -> Router {
         .with_state(state)
 }
 
-async fn ready(State(state): State<Arc<dyn HttpState>>, uri: Uri) -> impl IntoResponse {
-    match state.check(&uri) {
+async fn ready(
+    State(state): State<Arc<dyn HttpState>>,
+    Extension(caller): Extension<Caller>,
+    uri: Uri,
+) -> impl IntoResponse {
+    match state.check(&caller, &uri) {
         Ok(how) => (StatusCode::OK, format!("{how}\n")),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
@@ -108,7 +124,7 @@ mod tests {
     }
 
     impl HttpState for Fake {
-        fn ready(&self) -> Result<String, String> {
+        fn ready(&self, _: Reader) -> Result<String, String> {
             self.0.lock().clone()
         }
         fn metrics(&self) -> String {

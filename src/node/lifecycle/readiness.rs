@@ -13,11 +13,12 @@ use tonic_health::server::HealthReporter;
 
 use crate::api::Guarded;
 use crate::api::guard::Guard;
-use crate::frontend::http::health::HttpState;
+use crate::frontend::http::health::{HttpState, Reader};
 use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
 use crate::node::host::env::Env;
 use crate::node::host::progress::Progress;
+use crate::node::peers::hello::HAS_LEFT;
 use crate::node::peers::links::Links;
 use crate::node::store::disks::{Disks, READY_BUT_FULL};
 use crate::replica::partition_copies::PartitionCopies;
@@ -25,6 +26,8 @@ use crate::telemetry::metrics::Metrics;
 
 /// The answer of a node that takes requests, but has lost its disk, begins with this.
 pub const REFILLING: &str = "refilling: it has lost its disk";
+/// What a stranger reads in place of the names and addresses of nodes.
+const SEE_MORE: &str = "Its log says more, and so does this check with a login";
 /// How often a node looks whether its copies are complete. Damage can change that at any time.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
@@ -48,9 +51,14 @@ pub struct Ready {
 
 impl Ready {
     /// Why a node that takes requests is not ready.
-    fn problem(&self) -> Option<String> {
-        if let Some(problem) = &*self.unreached.borrow() {
-            return Some(problem.clone());
+    fn problem(&self, reader: Reader) -> Option<String> {
+        let unreached = self.unreached.borrow().clone();
+        if let Some(problem) = unreached {
+            return Some(match reader {
+                Reader::User => problem,
+                Reader::Stranger if self.maps.current().member(self.maps.me).is_none() => HAS_LEFT.into(),
+                Reader::Stranger => format!("no other node reaches this one, as far as it knows. {SEE_MORE}"),
+            });
         }
         if self.maps.refill.is_filling() {
             return Some(format!("{REFILLING}, and not all of its partitions count in reads yet"));
@@ -80,7 +88,7 @@ impl Ready {
         if let Serving::StandBy(why) = &*self.serving.borrow() {
             return Progress::Ready(format!("standing by: {why}"));
         }
-        self.ready().map_or_else(Progress::NotReady, Progress::Ready)
+        self.ready(Reader::User).map_or_else(Progress::NotReady, Progress::Ready)
     }
 
     /// Keeps the service `""` of the health protocol and the progress in `env` up to date, for as long as the node runs.
@@ -124,20 +132,23 @@ impl Guarded for Ready {
 }
 
 impl HttpState for Ready {
-    fn ready(&self) -> Result<String, String> {
+    fn ready(&self, reader: Reader) -> Result<String, String> {
         let serving = self.serving.borrow().clone();
         match serving {
-            Serving::Ready if let Some(problem) = self.problem() => Err(problem),
+            Serving::Ready if let Some(problem) = self.problem(reader) => Err(problem),
             Serving::Ready if self.disks.is_full() => Ok(READY_BUT_FULL.into()),
             Serving::Ready if !self.maps.votes() => Ok("ready, but it does not vote yet".into()),
             Serving::Ready | Serving::StandBy(_) => Ok("ready".into()),
+            Serving::Starting(_) if reader == Reader::Stranger => {
+                Err(format!("starting: it waits for its cluster. {SEE_MORE}"))
+            }
             Serving::Starting(why) => Err(format!("starting: {why}")),
             Serving::Draining => Err("stopping".into()),
         }
     }
 
     fn metrics(&self) -> String {
-        self.metrics.ready.set(i64::from(self.ready().is_ok()));
+        self.metrics.ready.set(i64::from(self.ready(Reader::User).is_ok()));
         self.metrics.render()
     }
 }
