@@ -62,12 +62,15 @@ impl ConfigVerb {
             }
             ConfigVerb::Show { file } => {
                 let checked = file.as_deref().map_or_else(Checked::without_file, Checked::load);
-                let shown = checked.inspect(warn).map_err(problems)?.render();
+                let checked = checked.inspect(warn).map_err(problems)?;
+                let shown = checked.render();
                 if global.json() {
                     let table: toml::Table = toml::from_str(&shown)
                         .map_err(|error| CliError::error(format!("can't be shown as JSON: {error}")))?;
-                    let value = serde_json::to_value(table)
+                    let mut value = serde_json::to_value(table)
                         .map_err(|error| CliError::error(format!("can't be shown as JSON: {error}")))?;
+                    // The text has this default as a comment.
+                    value["security"]["mode"] = checked.config.security.mode.to_string().into();
                     output::print_json(&value)?;
                 } else {
                     output::print(shown)?;

@@ -5,6 +5,7 @@
 pub mod config;
 pub mod dev;
 pub mod give_up;
+pub mod init;
 pub mod inspect;
 mod other_tools;
 pub mod serve;
@@ -58,6 +59,7 @@ enum Verb {
     // These verbs run nodes.
     Dev(dev::DevArgs),
     Serve(serve::ServeArgs),
+    Init(init::InitArgs),
     #[command(subcommand)]
     Config(config::ConfigVerb),
     // These verbs read and write data.
@@ -206,6 +208,7 @@ impl Verb {
             }
             Verb::Dev(args) => block_on(args.run(global)),
             Verb::Serve(args) => args.run(global),
+            Verb::Init(args) => args.run(),
             Verb::Config(verb) => verb.run(global),
             Verb::Put(args) => global.run(args.run(global)),
             Verb::Get(args) => global.run(args.run(global)),

@@ -29,8 +29,18 @@
 //! 8. A node with that key does not vote on the second map. The exception is a node that the members of its first map know with an
 //!    earlier disk: a cluster of an older release may still have that map, and need this node to leave it.
 //!
-//! The map has the founding id as a banned node id with a reserved prefix. Every release passes bans on and never lifts
-//! one. So the map needs no further field, which older releases could not read.
+//! **A node that can't know.** A node notes the id of its cluster outside its data directory, and treats it like that key
+//! (`src/node/lifecycle/note.rs`). In a container it may have no place for the note.
+//!
+//! 9. Such a node proposes the second map only when it is asked to. It votes on the proposal of another node, so asking one is enough.
+//!
+//! **An open cluster.** A node is *exposed* if it listens beyond loopback without a key, and nobody has chosen that.
+//!
+//! 10. An exposed node founds no cluster. The second map of a new cluster is marked, and no exposed node serves on a marked map.
+//!     Clusters of older releases have no mark, so they go on, also with new nodes. The exception of rule 8 holds for 9 and 10 too.
+//!
+//! The map has the founding id and the mark as banned node ids with a reserved prefix. Every release passes bans on and never lifts
+//! one. So the map needs no further field, which older releases among the founders could not read.
 //!
 //! Caveats: a cluster of an older release gets its founding id when its first voter runs a newer one. Until then its
 //! nodes are survivors, but no claimants, and they can't follow the rules 4 and 5 themselves.
@@ -57,6 +67,8 @@ pub const LISTEN_FOR_CLAIMANT: Duration = Duration::from_secs(10);
 const PREFIX: u64 = 0xf0d1_e700_0000_0000;
 /// The other 40 bits are random.
 const RANDOM: u64 = 0xff_ffff_ffff;
+/// The mark of rule 10. It lies just outside the founding ids.
+const REFUSES_EXPOSED: NodeId = NodeId(PREFIX - 1);
 
 impl ClusterMap {
     /// `None` in the first map, and in a cluster of an older release until a newer one has given it an id.
@@ -70,6 +82,17 @@ impl ClusterMap {
         let mut next = self.next_version()?;
         next.banned.insert(NodeId(PREFIX | (random & RANDOM)));
         Ok(next)
+    }
+
+    /// The same map, with the mark of rule 10.
+    pub fn refusing_exposed_nodes(mut self) -> ClusterMap {
+        self.banned.insert(REFUSES_EXPOSED);
+        self
+    }
+
+    /// Whether the map has the mark of rule 10.
+    pub fn refuses_exposed_nodes(&self) -> bool {
+        self.banned.contains(&REFUSES_EXPOSED)
     }
 
     /// What the rules of this file need to know about the map.
@@ -128,6 +151,10 @@ pub enum FoundingStep {
     Fetch(NodeId),
     /// It waits for the map of the cluster that its configuration names (rule 8).
     Seek,
+    /// It votes on the second map, but waits for a request before it proposes one (rule 9).
+    Await,
+    /// It ends, because it would found a cluster that anybody can use (rule 10).
+    Exposed,
     /// It proposes the second map, and votes on it (rule 1).
     Vote,
     /// It ends, because of this claimant (rule 6).
@@ -140,6 +167,8 @@ pub struct Founder {
     listen: Duration,
     had_claimant: bool,
     may_found: bool,
+    needs_request: bool,
+    is_exposed: bool,
     survivor: Option<NodeId>,
     claimant: Option<NodeId>,
     votes: bool,
@@ -154,6 +183,8 @@ impl Founder {
             listen,
             had_claimant,
             may_found: true,
+            needs_request: false,
+            is_exposed: false,
             survivor: None,
             claimant: None,
             votes: false,
@@ -166,9 +197,26 @@ impl Founder {
         Founder { may_found: false, ..self }
     }
 
+    /// The same founder, if it has no place for the id of its cluster (rule 9).
+    pub fn on_request(self) -> Founder {
+        Founder { needs_request: true, ..self }
+    }
+
+    /// The same founder, if it is exposed (rule 10).
+    pub fn exposed(self) -> Founder {
+        Founder { is_exposed: true, ..self }
+    }
+
+    /// Notes that an operator wants a new cluster (rule 9).
+    pub fn requested(&mut self) {
+        self.needs_request = false;
+    }
+
     /// Notes that a member knows this node with an earlier disk (rule 8).
     pub fn recognized(&mut self) {
         self.may_found = true;
+        self.needs_request = false;
+        self.is_exposed = false;
     }
 
     /// Notes a greeting, whether it is accepted or not.
@@ -192,10 +240,12 @@ impl Founder {
             (None, Some(survivor)) => FoundingStep::Fetch(survivor),
             (None, None) if waited < self.listen => FoundingStep::Listen,
             (None, None) if !self.may_found => FoundingStep::Seek,
+            (None, None) if self.needs_request => FoundingStep::Await,
+            (None, None) if self.is_exposed => FoundingStep::Exposed,
             (None, None) => FoundingStep::Vote,
         };
-        self.votes = step == FoundingStep::Vote;
-        self.seeks = step == FoundingStep::Seek;
+        self.votes = matches!(step, FoundingStep::Vote | FoundingStep::Await);
+        self.seeks = matches!(step, FoundingStep::Seek | FoundingStep::Await);
         step
     }
 
@@ -206,10 +256,10 @@ impl Founder {
 
     /// Rule 7: whether the node reports that it is ready, although it does not serve.
     pub fn stands_by(&self, has_lost_disk: bool, waited: Duration) -> bool {
-        self.votes && !has_lost_disk && waited >= STAND_BY
+        self.votes && !self.seeks && !has_lost_disk && waited >= STAND_BY
     }
 
-    /// Whether rule 8 is all that keeps the node from voting. That may last for ever.
+    /// Whether rule 8 or 9 is all that keeps the node from founding a cluster. That may last for ever.
     pub fn seeks(&self) -> bool {
         self.seeks
     }
@@ -245,5 +295,16 @@ mod tests {
         assert_eq!((next.founding(), one.check_next(&next)), (one.founding(), Ok(())));
         next.banned.insert(NodeId(PREFIX));
         assert!(one.check_next(&next).is_err());
+    }
+
+    #[test]
+    fn the_mark_against_exposed_nodes_fits_the_oldest_format_and_stays() {
+        let first = map(3);
+        let unmarked = first.founded(0).expect("a next version");
+        let marked = unmarked.clone().refusing_exposed_nodes();
+        assert!(marked.refuses_exposed_nodes() && !unmarked.refuses_exposed_nodes());
+        assert_eq!((marked.founding(), first.check_next(&marked)), (unmarked.founding(), Ok(())));
+        assert_eq!(marked.encode()[..2], first.encode()[..2], "releases of level 1 must read it");
+        assert!(marked.check_next(&unmarked.next_version().expect("a next version")).is_err());
     }
 }

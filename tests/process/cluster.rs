@@ -103,6 +103,17 @@ impl Node {
         self.dir.join("data")
     }
 
+    /// The file in which one of the first nodes notes its cluster.
+    pub fn note(&self) -> PathBuf {
+        self.config.with_added_extension("cluster")
+    }
+
+    /// Deletes the data of a stopped node, and its note. Then it can found a cluster again.
+    pub fn forget_cluster(&self) {
+        std::fs::remove_dir_all(self.data()).expect("removed");
+        std::fs::remove_file(self.note()).expect("removed");
+    }
+
     pub fn start(&mut self) {
         let log = File::options().append(true).create(true).open(&self.log).expect("a log");
         self.start_as(Command::new(BINARY), log.into());

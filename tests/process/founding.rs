@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, listed, said};
+use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, listed, run, said};
 use super::members::{commit, newcomer, wait_until_staged};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -59,6 +59,65 @@ fn the_only_founder_gets_its_cluster_back() {
     cluster.check();
 }
 
+/// Waits until the node says this about its wait. It must never be ready.
+fn wait_for_reason(node: &Node, reason: &str) {
+    eventually(WITHIN, || {
+        let (status, why) = http_get(node.http, "/readyz")?;
+        assert_ne!(status, 200, "it has founded a cluster");
+        if why.contains(reason) { Ok(()) } else { Err(why) }
+    });
+}
+
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_founder_that_starts_first_on_an_empty_disk_waits_for_its_cluster() {
+    let mut cluster = grown();
+    let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    joiner.kill();
+    // The second start finds a data directory, but one that has never served.
+    for stop in [lose_disk, Node::kill] {
+        stop(founder);
+        founder.start();
+        wait_for_reason(founder, "and founds none");
+    }
+    assert!(founder.log_text().contains(&format!("delete {}", founder.note().display())));
+    joiner.start();
+    wait_for_greeting(founder);
+}
+
+/// As in a container, the nodes listen on all addresses, and have no place for a note.
+#[test]
+fn nodes_that_cannot_note_their_cluster_found_one_on_request() {
+    let mut cluster = Cluster::made(2);
+    let bootstrap = format!("note_file = \"missing/note\"\n{}", cluster.bootstrap());
+    for node in &mut cluster.nodes {
+        let peer = node.peer;
+        node.configure(&format!("advertise_peer = \"{peer}\"\n[security]\nmode = \"off\""), &bootstrap);
+        let text = std::fs::read_to_string(&node.config).expect("a configuration");
+        let text = text.replace("\npeer = \"127.0.0.1", "\npeer = \"0.0.0.0");
+        std::fs::write(&node.config, text).expect("written");
+        node.start();
+    }
+    cluster.nodes.iter().for_each(|node| wait_for_reason(node, "quoral init"));
+    let data = cluster.nodes[0].data();
+    let init = || run(&["init", data.to_str().expect("UTF-8")], WITHIN).0.status.code();
+    assert_eq!(init(), Some(0));
+    cluster.wait_ready();
+    ok(cluster.nodes[1].client, "put greeting hello --w all");
+    assert_eq!(init(), Some(4));
+
+    // The request has gone with the disk.
+    cluster.nodes.iter_mut().for_each(lose_disk);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter().for_each(|node| wait_for_reason(node, "quoral init"));
+    let first = &mut cluster.nodes[0];
+    first.kill();
+    let text = std::fs::read_to_string(&first.config).expect("a configuration");
+    std::fs::write(&first.config, text + "new_cluster = true\n").expect("written");
+    first.start();
+    cluster.wait_ready();
+}
+
 /// No member can greet the founder, because it has another address.
 #[test]
 #[ignore = "CI runs it: ./check tests"]
@@ -72,11 +131,7 @@ fn a_founder_that_knows_the_id_of_its_cluster_founds_none() {
     let list = listed(&founder.id, &founder.name, founder.peer);
     founder.configure("", &format!("{id}partitions = 32\nnodes = [\n{list}]\n"));
     founder.start();
-    eventually(WITHIN, || {
-        let (status, why) = http_get(founder.http, "/readyz")?;
-        assert_ne!(status, 200, "it has founded the cluster again");
-        if why.contains("replace bootstrap.nodes by bootstrap.join") { Ok(()) } else { Err(why) }
-    });
+    wait_for_reason(founder, "replace bootstrap.nodes by bootstrap.join");
 
     founder.kill();
     founder.configure("", &format!("{id}join = [\"{}\"]\n", joiner.peer));
@@ -91,7 +146,9 @@ fn a_second_founding_stops_and_keeps_its_records_to_itself() {
     let mut cluster = grown();
     let [founder, joiner] = &mut cluster.nodes[..] else { panic!("two nodes") };
     joiner.kill();
-    lose_disk(founder);
+    // Its whole machine is set up anew.
+    founder.kill();
+    founder.forget_cluster();
     founder.start();
     founder.wait_ready();
     // This keyspace gets the id that `users` has in the first founding.

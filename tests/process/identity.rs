@@ -79,7 +79,7 @@ async fn a_client_does_not_follow_an_address_into_a_cluster_with_an_equal_config
     keys.put("k", "w").await.expect("a restart leaves the node in its cluster");
 
     cluster.kill_all();
-    std::fs::remove_dir_all(cluster.nodes[0].data()).expect("removed");
+    cluster.nodes[0].forget_cluster();
     cluster.start_all();
     let second = name_of(&cluster).await;
     let sharing = builder.clone().known_cluster(known).connect_lazy().expect("an address");

@@ -182,6 +182,7 @@ class RealNodeTest(unittest.TestCase):
                     await awaiting.put("k", "v")
                     cluster.kill(0)
                     shutil.rmtree(cluster.folder / "n1" / "data")
+                    (cluster.folder / "n1" / "quoral.toml.cluster").unlink()
                     cluster.start(0)
                     cluster.await_alive()
                     errors: list[object] = []

@@ -77,7 +77,7 @@ impl Cluster {
         if let Some(disk) = self.nodes[node].disk.clone() {
             blocking(move || disk.mount()).await?;
         }
-        self.nodes[node].start(&binary)
+        self.nodes[node].start(&binary, self.secrets.is_none())
     }
 
     /// Kills a node and starts it again with another stderr. The next start gives it the log file again.

@@ -72,7 +72,7 @@ impl Cluster {
         self.nodes[node].origin = Origin::Joined;
         self.configure(node, contacts)?;
         let binary = self.options.binary.clone();
-        self.nodes[node].start(&binary)
+        self.nodes[node].start(&binary, self.secrets.is_none())
     }
 
     /// Deletes the data directory of a node that does not run.

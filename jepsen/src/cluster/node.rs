@@ -176,12 +176,12 @@ impl Node {
         std::fs::write(self.config(), text).map_err(|error| Error::io("a configuration", error))
     }
 
-    /// Starts the node's process, unless there is one. Blocks.
+    /// Starts the node's process, unless there is one. Blocks. `is_open` says that it has no cluster key.
     ///
     /// # Errors
     ///
     /// The program can't be started, or the node's disk can't be mounted.
-    pub fn start(&mut self, binary: &Path) -> Result<(), Error> {
+    pub fn start(&mut self, binary: &Path, is_open: bool) -> Result<(), Error> {
         if self.child.is_some() {
             return Ok(());
         }
@@ -198,6 +198,10 @@ impl Node {
         let line = self.machine.as_ref().map_or_else(|| words(&line), |machine| machine.inside(&line));
         let mut command = Command::new(&line[0]);
         command.args(&line[1..]).env_clear().env("RUST_BACKTRACE", "1");
+        if is_open {
+            // The oldest release ignores this variable, but would refuse the key in its file.
+            command.env("QUORAL_SECURITY_MODE", "off");
+        }
         if let Some(path) = std::env::var_os("PATH") {
             command.env("PATH", path);
         }

@@ -27,7 +27,8 @@ image:
 security:
   # "required": TLS and logins on all ports. "off": everyone who reaches a pod can read and change all data. A cluster
   # that is in use gets from one to the other in two upgrades, with "optional" between them. The way to "off" needs downtime.
-  mode: "off"
+  # The default is "required" for `helm install`, and an upgrade keeps what is there. `helm template` and Argo CD need a value.
+  mode: ""
   # A Secret with the file cluster.key of `quoral key init`. Without it the chart makes the Secret NAME-key once, and never
   # changes or deletes it.
   existingSecret: ""

@@ -4,7 +4,7 @@
 
 installs_on_one_machine() {
   machines a
-  helm_does install quoral "$chart" --set config.bootstrap.partitions=16 --wait
+  helm_does install quoral "$chart" --set security.mode=off,config.bootstrap.partitions=16 --wait
   quoral put greeting hello >/dev/null
   await_rollout
 }
@@ -70,7 +70,7 @@ test_a_dead_machine_needs_no_command() {
   local old
   machines a b c c
   # Without its own toleration, a pod is evicted only after five minutes.
-  helm_does install quoral "$chart" --wait --set antiAffinity=required,config.bootstrap.partitions=16,config.cluster.dead_after_ms=20s \
+  helm_does install quoral "$chart" --wait --set security.mode=off,antiAffinity=required,config.bootstrap.partitions=16,config.cluster.dead_after_ms=20s \
     --set-json 'tolerations=[{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "tolerationSeconds": 10}]'
   quoral put greeting hello >/dev/null
   await_rollout
@@ -97,4 +97,19 @@ test_a_removed_pod_joins_again() {
   kubectl delete node "$machine" >/dev/null
   await has_members 4
   await_rollout
+}
+
+# The only first pod of a grown cluster comes back first, with an empty volume.
+test_a_lost_volume_founds_no_second_cluster() {
+  machines a
+  helm_does install quoral "$chart" --wait --set firstNodes=1,replicas=1,config.bootstrap.partitions=16,config.cluster.gather_ms=5s
+  kubectl scale statefulset quoral --replicas 2 >/dev/null
+  await has_members 2
+  kubectl scale statefulset quoral --replicas 0 >/dev/null
+  kubectl wait pod quoral-0 quoral-1 --for delete --timeout 5m >/dev/null
+  kubectl delete pvc data-quoral-0 >/dev/null
+  kubectl scale statefulset quoral --replicas 1 >/dev/null
+  await prints "it waits for a member of its cluster" kubectl logs quoral-0
+  kubectl scale statefulset quoral --replicas 2 >/dev/null
+  await has_members 2
 }

@@ -11,7 +11,7 @@ commit() {
 }
 
 installs() {
-  helm_does install quoral "$chart" --set security.mode=required,automatic=false,config.bootstrap.partitions=16 --wait
+  helm_does install quoral "$chart" --set automatic=false,config.bootstrap.partitions=16 --wait
   quoral status >/dev/null
   quoral user add shop --read default --write default 2>/dev/null > token
   kubectl get secret quoral-key --output 'go-template={{ index .data "ca.pem" | base64decode }}' > ca.pem

@@ -17,7 +17,8 @@ enter_without_pods() {
 refuses_harmful_upgrades_of() {
   local upgrade=(upgrade quoral "$chart") reuse=(upgrade quoral "$chart" --reuse-values) pod
   # The default tag is the version of each chart, and another image would restart the pods.
-  helm_does install quoral "$1" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2,image.tag=same
+  helm_does install quoral "$1" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2,image.tag=same \
+    --set security.mode=off
   helm_refuses "firstNodes can't be changed from 5 to 3" "${upgrade[@]}" --set image.tag=next
   helm_refuses "firstNodes can't be changed from 5 to 6" "${reuse[@]}" --set firstNodes=6,replicas=6 --no-hooks
   helm_refuses "nodeIdPrefix can't be changed" "${reuse[@]}" --set nodeIdPrefix=0
@@ -63,12 +64,12 @@ test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
   helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
   before=$(objects)
   helm_does upgrade "$release" "$chart" --reuse-values
-  expect "$(objects | grep -v -- '-rollback ' | sed -E 's/\?majority|"serviceAccount(Name)?":"default",//g')" "$before"
+  expect "$(objects | grep -v -- '-rollback ' | sed -E 's/\?majority|"serviceAccount(Name)?":"default",|\[security\]\\nmode = \\"off\\"\\n\\n//g')" "$before"
 }
 
 test_pods_are_deleted_only_on_request() {
   enter_without_pods pods
-  helm_does install quoral "$chart" --set replicas=5,automatic=false
+  helm_does install quoral "$chart" --set replicas=5,automatic=false,security.mode=off
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --set image.tag=next
   kubectl scale statefulset quoral --replicas 0 >/dev/null
   helm_refuses "would leave 3 of 5 pods" upgrade quoral "$chart" --reset-values
@@ -82,7 +83,7 @@ test_pods_are_deleted_only_on_request() {
 
 test_an_automatic_release_keeps_its_number_of_pods() {
   enter_without_pods automatic
-  helm_does install quoral "$chart"
+  helm_does install quoral "$chart" --set security.mode=off
   kubectl scale statefulset quoral --replicas 5 >/dev/null
   helm_does upgrade quoral "$chart" --set image.tag=next
   expect "$(field statefulset/quoral .spec.replicas)" 5
@@ -97,6 +98,37 @@ test_an_automatic_release_keeps_its_number_of_pods() {
   expect "$(field statefulset/quoral .spec.replicas)" 5
 }
 
+expect_mode() {
+  expect "$(field configmap/quoral '.metadata.annotations.quoral/security')" "$1"
+}
+
+test_an_installation_is_secure_and_an_upgrade_keeps_the_mode() {
+  local old_chart mode
+  enter_without_pods new
+  helm_does install quoral "$chart"
+  expect_mode required
+  expect "$(field configmap/quoral-founding .data)" ""
+  await kubectl get pvc data-quoral-0
+  # No pod runs here, so the hook has made no key.
+  helm_does uninstall quoral
+  helm_refuses "has left volumes, but no key" install quoral "$chart"
+
+  if ! old_chart=$(chart_of 6074a9ad); then
+    echo "SKIPPED: upgrades from the Helm chart of 0.5.0: this clone lacks its commit"
+    return
+  fi
+  for mode in off required; do
+    enter_without_pods "was-$mode"
+    kubectl create secret generic quoral-key --from-literal cluster.key=one >/dev/null
+    helm_does install quoral "$old_chart" --set "security.mode=$mode"
+    helm_does upgrade quoral "$chart" --reset-values
+    expect_mode "$mode"
+    kubectl delete configmap quoral >/dev/null
+    helm_does upgrade quoral "$chart" --set automatic=true
+    expect_mode "$mode"
+  done
+}
+
 test_pods_keep_their_key() {
   local name reuse=(upgrade quoral "$chart" --reuse-values)
   enter_without_pods keys
@@ -106,7 +138,7 @@ test_pods_keep_their_key() {
   helm_does install quoral "$chart" --set security.mode=optional,security.existingSecret=a
   helm_refuses "lacks the same cluster.key" "${reuse[@]}" --set security.existingSecret=c
   helm_refuses "lacks the same cluster.key" "${reuse[@]}" --set security.existingSecret=missing
-  helm_refuses "while the nodes run" upgrade quoral "$chart" --reset-values
+  helm_refuses "while the nodes run" upgrade quoral "$chart" --reset-values --set security.mode=off
   helm_does "${reuse[@]}" --set security.existingSecret=b
 }
 

@@ -2,7 +2,7 @@
 # Joins, leaves and zones that need no person.
 : "${chart:?}"
 
-few=config.bootstrap.partitions=32,resources.requests.cpu=100m
+few=security.mode=off,config.bootstrap.partitions=32,resources.requests.cpu=100m
 
 test_the_cluster_follows_kubectl_scale() {
   machines a b c

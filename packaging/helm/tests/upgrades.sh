@@ -18,7 +18,8 @@ upgrades_under_load() {
 
 test_it_is_installed_and_upgraded() {
   machines a b c
-  helm_does install quoral "$chart" --set "$small" --wait
+  helm_does install quoral "$chart" --set "$small,security.mode=off" --wait
+  expect "$(field configmap/quoral-founding .data)" ""
   quoral put greeting hello >/dev/null
   upgrades_under_load 1
 }
@@ -31,7 +32,10 @@ test_the_chart_of_release_0_4_is_upgraded_three_times() {
   fi
   machines a b c
   # The machines have only the image of today's program.
-  helm_does install quoral "$old_chart" --set "$small,image.tag=$("$program" --version | cut -d ' ' -f 2)" --wait
+  helm_does install quoral "$old_chart" --set "$small,image.tag=$("$program" --version | cut -d ' ' -f 2)"
+  # That program founds an open cluster only when it is told to.
+  kubectl set env statefulset/quoral QUORAL_SECURITY_MODE=off QUORAL_BOOTSTRAP_NEW_CLUSTER=true >/dev/null
+  kubectl delete pods --all --grace-period 1 >/dev/null
   await quoral put greeting hello
   await_rollout
   upgrades_under_load 3

@@ -30,18 +30,25 @@ impl Maps {
             return;
         }
         // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
-        let level = match self.refill.is_filling() {
-            true => first.level,
-            false => founding_level(&member_levels(self.me, links, first)),
+        let new_at = match self.refill.is_filling() {
+            true => None,
+            false => Some(founding_level(&member_levels(self.me, links, first))),
         };
-        self.propose_id(links, first, level).await;
+        self.propose_id(links, first, new_at).await;
     }
 
     /// Proposes the map after `current`, which must have no founding id, with a new one. The caller looks at the map
-    /// afterwards, because the proposal of another node may win, or none.
-    async fn propose_id(self: &Arc<Maps>, links: &Arc<Links>, current: &ClusterMap, level: ReleaseLevel) {
+    /// afterwards, because the proposal of another node may win, or none. `new_at` is the level at which a new cluster
+    /// begins, and `None` for a cluster that has served.
+    async fn propose_id(
+        self: &Arc<Maps>,
+        links: &Arc<Links>,
+        current: &ClusterMap,
+        new_at: Option<ReleaseLevel>,
+    ) {
         let mut next = match current.founded(self.env.random()) {
-            Ok(next) => ClusterMap { level, ..next },
+            Ok(next) if let Some(level) = new_at => ClusterMap { level, ..next }.refusing_exposed_nodes(),
+            Ok(next) => next,
             Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
         };
         if let Some(voters) = next.due_voters(|node| node == self.me || links.up(node).is_some()) {
@@ -69,7 +76,7 @@ pub async fn catch_up(maps: Arc<Maps>, links: Arc<Links>, mut admitted: watch::R
     if admitted.wait_for(|admitted| *admitted).await.is_ok() {
         while let Some(map) = Some(maps.current()).filter(|map| map.founding().is_none()) {
             if maps.leads(&links) {
-                maps.propose_id(&links, &map, map.level).await;
+                maps.propose_id(&links, &map, None).await;
             }
             tokio::time::sleep(TRY_AGAIN).await;
         }

@@ -16,7 +16,7 @@ pub(super) struct Key {
 }
 
 /// All keys, in the order in which `config show` prints them.
-pub(super) const KEYS: [Key; 70] = {
+pub(super) const KEYS: [Key; 72] = {
     const fn key(
         section: &'static str,
         name: &'static str,
@@ -168,6 +168,18 @@ pub(super) const KEYS: [Key; 70] = {
             "founding_wait_ms",
             "how long a node with an empty data_dir looks for its existing cluster before it creates a new one",
             |c| c.bootstrap.founding_wait_ms.to_string(),
+        ),
+        key(
+            "bootstrap",
+            "note_file",
+            "file on another disk than data_dir in which a node of `nodes` notes its cluster's id, so that it creates no second cluster; if empty, the configuration file's name plus `.cluster`",
+            |c| quote_path(&c.bootstrap.note_file),
+        ),
+        key(
+            "bootstrap",
+            "new_cluster",
+            "whether a node that can't write note_file may create a cluster; set it for the first start only, or use `quoral init`",
+            |c| c.bootstrap.new_cluster.to_string(),
         ),
         key(
             "cluster",
@@ -350,7 +362,7 @@ pub(super) const KEYS: [Key; 70] = {
         key(
             "security",
             "mode",
-            "whether TLS and logins are \"required\", or \"optional\" (not secure, for migrating a running cluster); \"off\" without a key",
+            "whether TLS and logins are \"required\", or \"optional\" (not secure, for migrating a running cluster); without a key, write \"off\" to listen beyond loopback",
             |c| quote(c.security.mode),
         ),
         key("security", "names", "additional host names or IP addresses for the node's certificate", |c| {

@@ -137,6 +137,11 @@ impl Checked {
         if let Ok(absolute) = std::path::absolute(&checked.config.node.data_dir) {
             checked.config.node.data_dir = absolute;
         }
+        let note_file =
+            checked.config.bootstrap.note_file.get_or_insert_with(|| path.with_added_extension("cluster"));
+        if let Ok(absolute) = std::path::absolute(&*note_file) {
+            *note_file = absolute;
+        }
         Ok(checked)
     }
 
@@ -183,8 +188,10 @@ impl Checked {
             let reloads = if key.is_reloaded() { "; reloads without a restart" } else { "" };
             let _ = writeln!(text, "# {}{reloads} ({source})", key.meaning);
             let shown = format!("{} = {}{}", key.name, (key.show)(&self.config), key.with_unit(&self.config));
+            // Writing `mode = "off"` is a choice, which a copy of this text must not make.
+            let is_no_choice = key.path() == "security.mode" && *source == Source::Default;
+            let comment = if *source == Source::Missing || is_no_choice { "# " } else { "" };
             for line in shown.lines() {
-                let comment = if *source == Source::Missing { "# " } else { "" };
                 let _ = writeln!(text, "{comment}{line}");
             }
         }

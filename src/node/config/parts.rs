@@ -94,6 +94,8 @@ pub struct RedisConfig {
 pub struct SecurityConfig {
     /// [`Mode::Off`] exactly if there is no `key_file`. Only the simulator requires logins without a key, and so without TLS.
     pub mode: Mode,
+    /// Whether `mode = "off"` is written, and is not just the default.
+    pub is_open_by_choice: bool,
     /// The cluster key.
     pub key_file: Option<PathBuf>,
     /// Further host names or IP addresses for the node's certificate.
@@ -189,6 +191,13 @@ pub struct BootstrapConfig {
     pub rejoin: Vec<String>,
     /// How long a node with an empty data directory listens for members of an existing cluster before it founds one.
     pub founding_wait_ms: u64,
+    /// The file outside the data directory in which a first node notes the id of its cluster. Only a configuration that was
+    /// loaded from a file has a default.
+    pub note_file: Option<PathBuf>,
+    /// Whether the operator asks for a new cluster.
+    pub new_cluster: bool,
+    /// No key sets this. A start does, if the node can't keep its note, and so founds a cluster only on request.
+    pub needs_request: bool,
 }
 
 /// One of the first nodes.

@@ -36,7 +36,7 @@ const NODE_KEYS: [&str; 5] = ["id", "name", "address", "zone", "weight"];
 
 /// Takes and checks all keys. Returns `None` if something required is missing.
 pub(crate) fn read(values: &mut Values, file: &Path) -> Option<Config> {
-    let bootstrap = read_bootstrap(values);
+    let bootstrap = read_bootstrap(values, file);
     let is_joining = bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.join.is_empty());
     let node = read_node(values, file, is_joining);
     let listen = read_listen(values);
@@ -273,7 +273,7 @@ fn read_redis(values: &mut Values, ports: Option<&ListenConfig>) -> RedisConfig 
     }
 }
 
-fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
+fn read_bootstrap(values: &mut Values, file: &Path) -> Option<BootstrapConfig> {
     let cluster = values
         .parsed("bootstrap.cluster", |text| named("cluster", text))
         .unwrap_or_else(|| limits::CLUSTER_NAME_DEFAULT.into());
@@ -294,6 +294,9 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
     let founding_wait_ms = values
         .number("bootstrap.founding_wait_ms", 0..=millis(limits::FOUNDING_WAIT_MAX), "ms")
         .unwrap_or(millis(limits::FOUNDING_WAIT_DEFAULT));
+    let note_file = values.text("bootstrap.note_file").filter(|path| !path.is_empty());
+    let note_file = note_file.map(|path| file.parent().unwrap_or(Path::new("")).join(path));
+    let new_cluster = values.flag("bootstrap.new_cluster").unwrap_or(false);
     let join = values.texts("bootstrap.join", host_port);
     let rejoin = values.texts("bootstrap.rejoin", host_port);
     let given = values.tables("bootstrap.nodes", &NODE_KEYS);
@@ -312,6 +315,9 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
             join,
             rejoin,
             founding_wait_ms,
+            note_file,
+            new_cluster,
+            needs_request: false,
         });
     }
     if given.is_none() && values.source("bootstrap.nodes") == Source::Default {
@@ -336,6 +342,9 @@ fn read_bootstrap(values: &mut Values) -> Option<BootstrapConfig> {
         join,
         rejoin,
         founding_wait_ms,
+        note_file,
+        new_cluster,
+        needs_request: false,
     })
 }
 

@@ -29,10 +29,13 @@ pub(super) fn read(values: &mut Values, file: &Path) -> SecurityConfig {
         audit_file: path("security.audit_file"),
         names: values.texts("security.names", host_name),
         mode: Mode::Off,
+        is_open_by_choice: false,
     };
     let has_key = security.key_file.is_some();
     let usual = if has_key { Mode::Required } else { Mode::Off };
-    security.mode = values.parsed("security.mode", str::parse).unwrap_or(usual);
+    let written = values.parsed("security.mode", str::parse);
+    security.mode = written.unwrap_or(usual);
+    security.is_open_by_choice = written == Some(Mode::Off);
     if has_key && security.mode == Mode::Off {
         values.refuse(
             "security.mode",
@@ -125,13 +128,22 @@ impl Config {
         })
     }
 
+    /// Whether strangers could use the node although nobody has chosen that (rule 10 of `src/ring/founding.rs`).
+    pub fn is_exposed(&self) -> bool {
+        self.security.mode == Mode::Off && !self.security.is_open_by_choice && self.is_beyond_loopback()
+    }
+
     /// What an operator must be told about a node that strangers can use.
     pub fn security_warning(&self) -> Option<String> {
+        let open = format!(
+            "this node listens beyond loopback without TLS and logins, so anyone who reaches it can read, change and \
+             drop everything. {MENDS_OPEN}"
+        );
         match self.security.mode {
-            Mode::Off if self.is_beyond_loopback() => Some(format!(
-                "this node listens beyond loopback without TLS and logins, so anyone who reaches it can read, change and \
-                 drop everything. {MENDS_OPEN}"
+            Mode::Off if self.is_exposed() => Some(format!(
+                "{open} Without a key, a new cluster takes this node only with security.mode = \"off\"."
             )),
+            Mode::Off if self.is_beyond_loopback() => Some(open),
             Mode::Optional => {
                 Some("security.mode is \"optional\", which is not secure: set \"required\" when all clients log in".into())
             }

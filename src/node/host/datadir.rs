@@ -7,6 +7,7 @@
 //! | `identity.toml.tmp` | a copy, and the space for the next `identity.toml`, for when the disk is full |
 //! | `storage/` | the files of the storage engine |
 //! | `storage.damaged/`, `peers` | see [`aside`] |
+//! | `NEW_CLUSTER` | see [`request`] |
 //!
 //! Why: a node that starts with the data of another node, or with an empty disk under its old id, could vote
 //! about data that it does not have. So each directory names its node. It also has a random disk id, which
@@ -29,6 +30,7 @@ pub mod aside;
 mod error;
 mod identity;
 mod modes;
+pub mod request;
 
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -42,6 +44,7 @@ pub use self::error::{DataDirError, IDENTITY};
 use self::identity::IDENTITY_TMP;
 pub use self::identity::Identity;
 pub use self::modes::keep_new_files_private;
+use self::request::NEW_CLUSTER;
 use crate::ring::release::ReleaseLevel;
 use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use crate::types::time::WallMs;
@@ -125,6 +128,22 @@ impl DataDir {
         let lock = lock(&path)?;
         let identity = DataDir::read_identity(&path)?;
         Ok(DataDir::locked(path, identity, false, lock))
+    }
+
+    /// Asks the node of a directory to found a cluster, and makes the directory if it is missing. The node may be running.
+    pub fn request_new_cluster(path: &Path) -> Result<(), DataDirError> {
+        create_dir(path)?;
+        check_no_strangers(path)?;
+        match DataDir::read_identity(path) {
+            // A directory keeps the first level until its node belongs to a cluster.
+            Ok(identity) if identity.level > ReleaseLevel::FIRST => {
+                Err(DataDirError::HasCluster { path: path.to_path_buf(), found: identity.cluster_id })
+            }
+            Ok(_) | Err(DataDirError::NoIdentity(_)) => {
+                request::write(path).map_err(|error| DataDirError::Io { path: path.to_path_buf(), error })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     fn locked(path: PathBuf, identity: Identity, fresh: bool, lock: File) -> DataDir {
@@ -271,7 +290,11 @@ fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     }
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if ![LOCK, IDENTITY_TMP, PEERS, ASIDE].iter().chain(&OF_THE_FILE_SYSTEM).any(|own| name == *own) {
+        if ![LOCK, IDENTITY_TMP, PEERS, ASIDE, NEW_CLUSTER]
+            .iter()
+            .chain(&OF_THE_FILE_SYSTEM)
+            .any(|own| name == *own)
+        {
             let found = name.to_string_lossy().into_owned();
             return Err(DataDirError::NotEmpty { path: path.to_path_buf(), found });
         }

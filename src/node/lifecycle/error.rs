@@ -23,6 +23,12 @@ pub enum StartError {
          docs/security.md says how a holder of the key can open the cluster again"
     )]
     Locked,
+    #[error(
+        "security.key_file: is not set, and this node would listen beyond loopback, so anyone who reaches it could read, change \
+         and drop everything. Run `quoral key init`, and set security.key_file; see docs/security.md. To run an open cluster \
+         on a network that you trust, set security.mode = \"off\", or QUORAL_SECURITY_MODE=off"
+    )]
+    Exposed,
     #[error("{0}")]
     DataDir(#[from] DataDirError),
     #[error("storage: {0}")]

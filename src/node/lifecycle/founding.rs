@@ -30,14 +30,26 @@ pub fn bootstrap_map(config: &Config) -> Result<ClusterMap, Invalid> {
 /// The state with which a node begins.
 pub fn load(config: &Config, storage: &dyn Storage) -> Result<Founder, StorageError> {
     let had_claimant = storage.get(&schema::meta_key(schema::META_CLAIMANT))?.is_some();
-    let founder = Founder::new(Duration::from_millis(config.bootstrap.founding_wait_ms), had_claimant);
-    Ok(if config.bootstrap.cluster_id.is_some() { founder.of_named_cluster() } else { founder })
+    let mut founder = Founder::new(Duration::from_millis(config.bootstrap.founding_wait_ms), had_claimant);
+    if config.bootstrap.cluster_id.is_some() {
+        founder = founder.of_named_cluster();
+    }
+    if config.bootstrap.needs_request {
+        founder = founder.on_request();
+    }
+    if config.is_exposed() {
+        founder = founder.exposed();
+    }
+    Ok(founder)
 }
 
 /// What a node waits for that founds no cluster because of rule 8.
-pub(super) const NAMED_CLUSTER: &str = "a member of the cluster that bootstrap.cluster_id names, and founds none. If the members can't \
-     find this node, replace bootstrap.nodes by bootstrap.join with the address of one. To found a new cluster instead, remove \
-     bootstrap.cluster_id and the data directory";
+const NAMED_CLUSTER: &str = "a member of the cluster that bootstrap.cluster_id or its bootstrap.note_file names, and founds none. If \
+     the members can't find this node, replace bootstrap.nodes by bootstrap.join with the address of one. To found a new cluster \
+     instead, remove bootstrap.cluster_id, the note file and the data directory";
+/// The same for rule 9.
+const ONLY_ON_REQUEST: &str = "a member of its cluster. It can't write bootstrap.note_file, so it does not know whether it has lost a \
+     disk. To found a new cluster, run `quoral init DATA_DIR` with its data directory";
 
 /// The batch that a node stores before it stops because of a claimant.
 pub fn claimant_batch() -> Batch {
@@ -66,6 +78,8 @@ pub async fn step(
         FoundingStep::Listen => "nodes that may know another past of its cluster".to_owned(),
         FoundingStep::Fetch(survivor) => format!("the map of its cluster, which lives on in node {survivor}"),
         FoundingStep::Seek => NAMED_CLUSTER.to_owned(),
+        FoundingStep::Await => ONLY_ON_REQUEST.to_owned(),
+        FoundingStep::Exposed => return Err(StartError::Exposed),
         FoundingStep::Vote => {
             maps.found(links, map).await;
             let vote = "the vote of the first nodes that founds the cluster";

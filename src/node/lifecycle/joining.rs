@@ -131,6 +131,11 @@ impl Joining {
                     match founding::step(&self.maps, &self.links, &map, has_served, waited).await? {
                         None => return Ok(()),
                         Some(what) => {
+                            let seeks = self.links.founder().seeks();
+                            if seeks && waited >= STAND_BY && !has_warned_of_seeking {
+                                tracing::warn!("this node takes no requests yet: it waits for {what}");
+                                has_warned_of_seeking = true;
+                            }
                             let is_stuck = self.links.founder().stands_by(is_not_new, waited);
                             self.tell_founding(format!("it waits for {what}"), is_stuck);
                         }
@@ -159,10 +164,6 @@ impl Joining {
                     "this node takes no requests yet: start the other nodes"
                 );
                 logged = missing;
-            }
-            let seeks = self.links.founder().seeks();
-            if seeks && waited >= STAND_BY && !std::mem::replace(&mut has_warned_of_seeking, true) {
-                tracing::warn!("this node takes no requests yet: it waits for {}", founding::NAMED_CLUSTER);
             }
             tokio::select! {
                 biased;

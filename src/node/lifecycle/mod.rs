@@ -6,7 +6,7 @@
 //!    refuses the directory of another node or cluster. [`aside`] replaces a storage that is damaged beyond repair.
 //! 2. It finds the cluster map: the stored one, or on the first start the one that the bootstrap list makes. A node
 //!    that joins a running cluster gets its first map from there ([`newcomer`]). With [`rejoin`] a node without data
-//!    finds out by itself which of the two it is.
+//!    finds out by itself which of the two it is. [`note`] keeps a node that has lost its disk from founding a second cluster.
 //! 3. [`node`] makes all parts of the node. [`core`] has the parts that most of the others use. [`servers`]
 //!    binds the ports and answers on them.
 //! 4. [`joining`] waits until the other nodes have accepted this one, and [`founding`] until it is clear whether
@@ -34,6 +34,7 @@ pub mod local_loss;
 pub mod members;
 pub mod newcomer;
 pub mod node;
+mod note;
 pub mod own_address;
 mod parts;
 pub mod readiness;
@@ -184,6 +185,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     if map.access.is_locked && config.security.mode == Mode::Off {
         return Err(StartError::Locked);
     }
+    security::check_exposure(&config, &map)?;
     rejoin::check_name(&file, &dir, &map)?;
     check_cluster(&config, &*storage, &map, made).map_err(or_restart)?;
     match local_loss::mend(&*storage, &map, env.clock.wall()) {
@@ -319,12 +321,12 @@ async fn run_in(
     mut shutdown: BoxFuture<'static, ()>,
 ) -> Result<(), StartError> {
     let prepared = tokio::select! {
-        prepared = prepare(config, env) => prepared?,
+        prepared = prepare(note::applied(config), env) => prepared?,
         () = &mut shutdown => return Ok(()),
     };
     let mut running = start(prepared).await?;
     let result = tokio::select! {
-        result = serve(&running.node, &mut running.dir) => result,
+        result = serve(&running.config, &running.node, &mut running.dir) => result,
         () = damage::watch(&running.config, &running.node, &running.storage) => Err(StartError::Restart),
         () = rejoin::is_kept_after_leaving(&running.config, &running.node.service().maps) => Err(StartError::Restart),
         () = reload::follow(running.node.service(), reloads) => Ok(()),
@@ -394,9 +396,16 @@ async fn renew(node: &Node, dir: &mut DataDir, above: Incarnation) -> Result<(),
 }
 
 /// Takes requests as soon as the node is admitted. Returns when the node must stop by itself.
-async fn serve(node: &Node, dir: &mut DataDir) -> Result<(), StartError> {
+async fn serve(config: &Config, node: &Node, dir: &mut DataDir) -> Result<(), StartError> {
     let admitted = async {
-        admitted(node, dir).await?;
+        tokio::select! {
+            admitted = admitted(node, dir) => admitted?,
+            never = note::pass_request_on(config, &node.service().standing.links) => return never,
+        }
+        // A node that began with an empty directory has got the map of its cluster only now.
+        let map = node.service().maps.current();
+        security::check_exposure(config, &map)?;
+        note::keep(config, map.cluster);
         node.open().await;
         std::future::pending().await
     };

@@ -18,6 +18,7 @@ use std::io;
 use std::time::Duration;
 
 use super::error::StartError;
+use super::security::check_exposure;
 use crate::machine::Machine;
 use crate::net::transport::Listener;
 use crate::node::config::Config;
@@ -149,6 +150,8 @@ pub async fn wait_for_membership(
                     "{contact} belongs to cluster {found}, but node.data_dir was made for cluster {cluster}"
                 )));
             }
+            // This comes before the request, so that the cluster gets no member that can't start.
+            check_exposure(config, map)?;
             if map.member(me).is_some() {
                 return Ok(known);
             }

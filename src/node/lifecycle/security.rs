@@ -11,6 +11,7 @@ use super::error::StartError;
 use crate::net::tls::{Flaw, TEND_EVERY, Tls};
 use crate::node::config::Config;
 use crate::node::host::env::{Clock as _, Env, SystemClock};
+use crate::ring::layout::ClusterMap;
 use crate::telemetry::audit::Audit;
 use crate::types::error::Invalid;
 
@@ -44,6 +45,11 @@ pub fn check_files(config: &Config) -> Result<Option<Invalid>, Invalid> {
     let Some(flaw) = Tls::new(settings, Arc::default(), now)?.flaw(now) else { return Ok(None) };
     let invalid = Invalid::new("security.cert_file", flaw.to_string());
     if matches!(flaw, Flaw::NotAdvertised(_)) { Ok(Some(invalid)) } else { Err(invalid) }
+}
+
+/// Fails if the cluster of `map` takes no node that strangers can use without a choice of its operator.
+pub fn check_exposure(config: &Config, map: &ClusterMap) -> Result<(), StartError> {
+    if config.is_exposed() && map.refuses_exposed_nodes() { Err(StartError::Exposed) } else { Ok(()) }
 }
 
 /// The surroundings of the operating system, with the delays, the audit log and the keys of this configuration.

@@ -66,6 +66,7 @@ pub(super) struct SiteNode {
     pub http: SocketAddr,
     pub redis: RedisConfig,
     pub dynamodb: DynamodbConfig,
+    has_key: bool,
     /// Environment variables that override the node's configuration file, for this start only.
     pub variables: BTreeMap<String, String>,
 }
@@ -76,15 +77,18 @@ pub(super) const PORTS_APART: u16 = 10;
 
 impl Site {
     /// The variables that give a node its share of the cores and of the memory, and let it accept tables that were declared for
-    /// production. What the user has set is left out.
+    /// production. A node without a key may listen beyond loopback. What the user has set is left out.
     pub fn defaults_of(&self, node: &SiteNode) -> Vec<(String, String)> {
         let nodes = self.nodes.len();
-        let defaults = [
+        let mut defaults = vec![
             ("runtime", "threads", RuntimeConfig::threads_among(nodes).to_string()),
             ("storage", "cache_bytes", memory::share_for_cache(nodes).to_string()),
             ("limits", "request_ids", memory::share_for_requests(nodes).to_string()),
             ("dynamodb", "encrypted_disks", true.to_string()),
         ];
+        if !node.has_key {
+            defaults.push(("security", "mode", "off".to_owned()));
+        }
         let mut variables = Vec::new();
         for (section, key, value) in defaults {
             let variable = format!("QUORAL_{section}_{key}").to_uppercase();
@@ -210,6 +214,7 @@ impl SiteNode {
             http: config.listen.http,
             redis: config.redis.clone(),
             dynamodb: config.dynamodb.clone(),
+            has_key: config.security.key_file.is_some(),
             variables: BTreeMap::new(),
         }
     }

@@ -43,7 +43,8 @@ fn tables(shown: &str) -> Result<String, String> {
         let Some((meaning, _source)) = comment.filter(|(meaning, _)| !meaning.is_empty()) else {
             return Err(key);
         };
-        let default = if line.starts_with('#') { "none".to_owned() } else { default_of(&key, value) };
+        let is_required = line.starts_with('#') && key != "security.mode";
+        let default = if is_required { "none".to_owned() } else { default_of(&key, value) };
         let _ = writeln!(text, "| `{key}` | {default} | {meaning} |");
     }
     Ok(text)

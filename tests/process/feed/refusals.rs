@@ -73,7 +73,7 @@ async fn a_cursor_serves_only_its_own_watch() {
 
     // A new cluster takes the same address.
     cluster.kill_all();
-    std::fs::remove_dir_all(cluster.nodes[0].data()).expect("removed");
+    cluster.nodes[0].forget_cluster();
     cluster.nodes[0].configure("", &cluster.bootstrap().replace("partitions = 32", "partitions = 64"));
     cluster.start_all();
     let carts =

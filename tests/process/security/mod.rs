@@ -4,6 +4,7 @@
 
 mod certificates;
 mod damage;
+mod exposure;
 mod http;
 mod redis;
 mod renewal;

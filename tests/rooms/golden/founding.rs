@@ -20,7 +20,13 @@ struct Script {
 /// The node begins with the first map. `listen` is in microseconds, like the times of a script.
 pub fn founder(plan: &[&str]) -> Box<dyn Scripted> {
     let listen = Duration::from_micros(options(plan)["listen"].parse().expect("a number"));
-    let founder = Founder::new(listen, plan.contains(&"had-claimant"));
+    let mut founder = Founder::new(listen, plan.contains(&"had-claimant"));
+    if plan.contains(&"on-request") {
+        founder = founder.on_request();
+    }
+    if plan.contains(&"exposed") {
+        founder = founder.exposed();
+    }
     Box::new(Script {
         founder: if plan.contains(&"named") { founder.of_named_cluster() } else { founder },
         own: Origin { founding: None, is_first_map: true, has_changed_nodes: false },
@@ -47,11 +53,17 @@ impl Scripted for Script {
                 self.founder.recognized();
                 None
             }
+            ["requested"] => {
+                self.founder.requested();
+                None
+            }
             ["judge"] => {
                 Some(match self.founder.judge(self.own, self.has_served, Duration::from_micros(now.0)) {
                     FoundingStep::Serve => "serve".to_owned(),
                     FoundingStep::Listen => "listen".to_owned(),
                     FoundingStep::Seek => "seek".to_owned(),
+                    FoundingStep::Await => "await".to_owned(),
+                    FoundingStep::Exposed => "exposed".to_owned(),
                     FoundingStep::Vote => "vote".to_owned(),
                     FoundingStep::Fetch(survivor) => format!("fetch survivor={}", name(survivor)),
                     FoundingStep::Stop(claimant) => format!("stop claimant={}", name(claimant)),

@@ -142,9 +142,12 @@ impl Cluster {
         node.serves = match node.founder.judge(node.origin(), node.has_served, waited) {
             FoundingStep::Serve => true,
             FoundingStep::Vote => !self.follows(Rule::NeverOnTheFirstMap),
-            FoundingStep::Listen | FoundingStep::Seek | FoundingStep::Fetch(_) | FoundingStep::Stop(_) => {
-                false
-            }
+            FoundingStep::Listen
+            | FoundingStep::Seek
+            | FoundingStep::Await
+            | FoundingStep::Exposed
+            | FoundingStep::Fetch(_)
+            | FoundingStep::Stop(_) => false,
         };
         node.has_served |= node.serves;
         next

@@ -195,6 +195,9 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             join: Vec::new(),
             rejoin: Vec::new(),
             founding_wait_ms: limits::FOUNDING_WAIT_DEFAULT.as_millis() as u64,
+            note_file: None,
+            new_cluster: false,
+            needs_request: false,
         },
         limits: LimitsConfig {
             value_bytes: limits::VALUE_BYTES_DEFAULT,
@@ -222,7 +225,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             ..Default::default()
         },
         upgrade: UpgradeConfig { settle_ms: setup.settle_ms },
-        security: SecurityConfig { mode: setup.mode, ..Default::default() },
+        security: SecurityConfig { mode: setup.mode, is_open_by_choice: true, ..Default::default() },
         log: LogConfig { level: "info".into(), format: Default::default() },
     }
 }

@@ -77,6 +77,14 @@
   {{- if $root.Values.security.certificateSecret }}
     {{- $_ := merge $sections.security (dict "cert_file" "/etc/quoral-tls/tls.crt" "cert_key_file" "/etc/quoral-tls/tls.key") }}
   {{- end }}
+{{- else }}
+  {{- $header := "(?m)^\\s*\\[\\s*security\\s*\\].*$" }}
+  {{- if not (and (kindIs "string" $config) (regexMatch $header (toString $config))) }}
+    {{- $_ := set $sections "security" (dict "mode" "off") }}
+  {{- else if not (regexMatch "(?m)^\\s*mode\\s*=" $config) }}
+    {{- /* TOML allows a section only once. */}}
+    {{- $config = regexReplaceAll $header $config "${0}\nmode = \"off\"" }}
+  {{- end }}
 {{- end }}
 {{- if kindIs "map" $config }}
   {{- range $section, $keys := $config }}

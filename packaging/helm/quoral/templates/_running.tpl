@@ -6,6 +6,22 @@
 {{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}true{{ end }}
 {{- end }}
 
+{{/* "true" if one of the first ten pods has a volume. `helm uninstall` leaves these. */}}
+{{- define "quoral.hasClaims" -}}
+{{- $found := false }}
+{{- range $number := until 10 }}
+  {{- $claim := printf "data-%s-%d" (include "quoral.name" $) $number }}
+  {{- $found = or $found (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+{{- end }}
+{{- if $found }}true{{ end }}
+{{- end }}
+
+{{/* "true" if the release has the ConfigMap of founding.yaml, or gets it now. */}}
+{{- define "quoral.hasFounding" -}}
+{{- $existing := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founding" (include "quoral.name" .)) }}
+{{- if or $existing (and .Release.IsInstall (include "quoral.canAsk" .)) }}true{{ end }}
+{{- end }}
+
 {{/* "true" if the nodes that run now commit their joins and leaves by themselves. */}}
 {{- define "quoral.wasAutomatic" -}}
 {{- lookup "v1" "ConfigMap" .Release.Namespace (include "quoral.name" .) | dig "metadata" "annotations" "quoral/automatic" "" }}

@@ -1,7 +1,41 @@
-{{/* "optional" or "required", or nothing for an open cluster. `helm upgrade --reuse-values` may bring no value `security`. */}}
+{{/*
+"optional" or "required", or nothing for an open cluster. The result is kept in the context, because it may take several
+requests to Kubernetes, and the file of each pod needs it.
+*/}}
 {{- define "quoral.mode" -}}
-{{- /* YAML reads `off` without quotes as false. */}}
-{{- $mode := (.Values.security).mode | default "off" | toString }}
+{{- if not (hasKey . "quoralMode") }}
+  {{- $_ := set . "quoralMode" (include "quoral.checkedMode" .) }}
+{{- end }}
+{{- get . "quoralMode" }}
+{{- end }}
+
+{{/* The mode if the values name none: that of the nodes that run, and "required" for a new cluster. */}}
+{{- define "quoral.defaultMode" -}}
+{{- $name := include "quoral.name" . }}
+{{- $config := lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if $config }}
+  {{- dig "metadata" "annotations" "quoral/security" "off" $config }}
+{{- else if $nodes }}
+  {{- dig "spec" "template" "metadata" "annotations" "quoral/security" `["off"]` $nodes | fromJsonArray | first }}
+{{- else if or (.Values.security).existingSecret (lookup "v1" "Secret" .Release.Namespace (include "quoral.secret" .)) }}
+  {{- "required" }}
+{{- else if not (include "quoral.canAsk" .) }}
+  {{- fail "security.mode is needed, because Helm can't ask Kubernetes whether the cluster is new. Set it to \"required\", or to \"off\" for a cluster that is open to everyone who reaches a pod" }}
+{{- else if include "quoral.hasClaims" . }}
+  {{- fail "security.mode is needed, because an earlier installation has left volumes, but no key. Set it to \"off\" if that cluster was open" }}
+{{- else }}
+  {{- "required" }}
+{{- end }}
+{{- end }}
+
+{{- define "quoral.checkedMode" -}}
+{{- /* `helm upgrade --reuse-values` may bring no value `security`. YAML reads `off` without quotes as false. */}}
+{{- $mode := (.Values.security).mode }}
+{{- if has $mode (list "" nil) }}
+  {{- $mode = include "quoral.defaultMode" . }}
+{{- end }}
+{{- $mode = $mode | default "off" | toString }}
 {{- if not (has $mode (list "off" "optional" "required")) }}
   {{- fail (printf "security.mode is %q, must be \"off\", \"optional\" or \"required\"" $mode) }}
 {{- else if ne $mode "off" }}

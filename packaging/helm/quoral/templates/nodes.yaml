@@ -83,6 +83,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- if include "quoral.hasFounding" . }}
+            - name: QUORAL_BOOTSTRAP_NEW_CLUSTER
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ $name }}-founding
+                  key: newCluster
+                  optional: true
+            {{- end }}
             {{- if $isAutomatic }}
             {{- include "quoral.automaticVariables" . | nindent 12 }}
             {{- end }}

@@ -44,6 +44,14 @@ pub enum DataDirError {
         /// The cluster of the configuration.
         expected: ClusterId,
     },
+    /// A new cluster was requested for a directory that has one.
+    #[error("{} belongs to cluster {found} already", path.display())]
+    HasCluster {
+        /// The directory.
+        path: PathBuf,
+        /// The cluster to which it belongs.
+        found: ClusterId,
+    },
     /// The directory belongs to another node.
     #[error("{} belongs to node {found}, but this node is {expected}", path.display())]
     OtherNode {
