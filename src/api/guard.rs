@@ -339,18 +339,22 @@ impl Guard {
             .ok_or_else(|| self.unless_behind(Failure::early(Cause::UnknownKeyspace(keyspace.into()))))
     }
 
-    /// A backup that catches up reads like a watch of each keyspace. It also delays transactions, so it needs `monitor` too. There is
-    /// an entry for each keyspace whose values it reads. Keyspaces that were dropped are taken out of the request.
+    /// A backup that catches up reads like a watch of each keyspace. It delays only the transactions on those
+    /// keyspaces. There is an entry for each keyspace whose values it reads. Keyspaces that were dropped are taken
+    /// out of the request.
     pub fn permit_catch_up(
         &self,
         caller: &Caller,
         request: Valid<CatchUpRequest>,
     ) -> Result<(Permitted<CatchUpRequest>, Vec<Entry>), Failure> {
-        self.monitor(caller, "catch up")?;
         let map = self.map();
         let who = self.identify(&map, caller).map_err(|why| self.refuse_login(caller, &why))?;
         let mut request = request.0;
         request.keyspaces.retain(|id| !map.is_gone_for_clients(*id));
+        if request.keyspaces.is_empty() {
+            // Otherwise a user without any right could use up the nodes' room for notes.
+            self.monitor(caller, "catch up")?;
+        }
         let mut entries = Vec::new();
         for id in &request.keyspaces {
             let unknown =

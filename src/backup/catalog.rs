@@ -78,7 +78,7 @@ impl Catalog {
 
     /// A damaged or missing manifest is an error, because an older one must not be restored in silence. Also returns the newest one that is used.
     pub async fn select(
-        mut self,
+        &self,
         only: Option<&str>,
         at: Option<WallMs>,
         observer: &dyn Observer,
@@ -90,12 +90,12 @@ impl Catalog {
             .ended;
         let mut later = self.only(|name| at.is_some_and(|at| name.ended > at));
         later.names.reverse();
-        self.names.retain(|name| at.is_none_or(|at| name.ended <= at));
+        let mut earlier = self.only(|name| at.is_none_or(|at| name.ended <= at));
         // A slow backup can end after one with a greater number. The time that `list` shows must still choose it.
-        let exact = self.names.iter().position(|name| Some(name.ended) == at);
-        self.names.drain(..exact.unwrap_or(0));
+        let exact = earlier.names.iter().position(|name| Some(name.ended) == at);
+        earlier.names.drain(..exact.unwrap_or(0));
         let mut selection = Selection::default();
-        let mut files = self.listed_files();
+        let mut files = earlier.listed_files();
         while !selection.is_done
             && let Some((name, file)) = files.next().await
         {
@@ -184,7 +184,7 @@ pub struct Selection {
     /// The keyspaces that get their state of the chosen time itself, each with its backup.
     pub exact: BTreeMap<String, ManifestName>,
     /// The newest backup that had ended by the chosen time.
-    first: Option<ManifestName>,
+    pub(super) first: Option<ManifestName>,
     /// Without such a backup: what later ones have, but can't set back to that time.
     too_new: Vec<String>,
     /// Counts the backups that it has taken something from. Their own numbers need not differ.
@@ -215,15 +215,19 @@ impl Selection {
         ))
     }
 
+    /// The names of the keyspaces that pass `is_meant`, among those that get the records of their backup as they are.
+    pub fn unchanged(&self, is_meant: impl Fn(&Saved) -> bool) -> Vec<String> {
+        let saved = self.keyspaces.values().map(|(_, saved)| saved);
+        let meant = saved.filter(|saved| !self.exact.contains_key(&saved.name) && is_meant(saved));
+        meant.map(|saved| saved.name.clone()).collect()
+    }
+
     /// Says why a restore may get a part of a transaction.
     pub fn split(&self) -> Option<String> {
-        let saved = self.keyspaces.values().map(|(_, saved)| saved);
         // A keyspace that is restored from saved changes has whole transactions, even if the records of its backup have not.
-        let is_doubted =
-            |saved: &&Saved| saved.is_whole() != Some(true) && !self.exact.contains_key(&saved.name);
-        let doubted: Vec<String> = saved.filter(is_doubted).map(|saved| saved.name.clone()).collect();
-        if !doubted.is_empty() {
-            return Some(format!("the backup of {} is not known to be whole", some_names(&doubted)));
+        let split = self.unchanged(Saved::is_split);
+        if !split.is_empty() {
+            return Some(format!("the backup of {} is not whole", some_names(&split)));
         }
         let backups: BTreeSet<_> = self.cas_backups.values().collect();
         (backups.len() > 1).then(|| "the `cas` keyspaces come from different backups".into())
@@ -321,9 +325,7 @@ mod tests {
         };
         assert_eq!(split(&[(&["a", "b"], Some(true)), (&["a", "lww"], Some(false))]), "");
         assert!(split(&[(&["a"], Some(true)), (&["b"], Some(true))]).contains("different backups"));
-        for whole in [None, Some(false)] {
-            assert!(split(&[(&["a", "lww"], whole)]).contains("of a is not known"));
-        }
+        assert!(split(&[(&["a", "lww"], Some(false))]).contains("of a is not whole"));
     }
 
     #[test]

@@ -309,6 +309,11 @@ impl Saved {
         if self.has_transactions() { self.whole } else { Some(true) }
     }
 
+    /// Whether the backup has failed to make it whole.
+    pub fn is_split(&self) -> bool {
+        self.is_whole() == Some(false)
+    }
+
     /// Whether it needs [`TABLES_FORMAT`], and a cluster at level 12.
     pub fn has_table_or_long_name(&self) -> bool {
         let mut names = self.settings.indexes.iter().map(|index| &index.name).chain([&self.name]);

@@ -41,6 +41,8 @@
 //!     absent. Its record is not needed, because it was read after the first of these images.
 //! 21. A restore to a time takes each keyspace from the first backup whose changes cover that time. All others come from the last
 //!     backup before it.
+//! 22. A restore refuses to split a transaction, and to give a keyspace with a history an older state than the one
+//!     that was asked for, unless the user allows that (`refusals.rs`).
 //!
 //! Hashes find damage, but no forgery: whoever can write the files can make a backup with any content.
 //!
@@ -84,6 +86,7 @@ pub mod names;
 pub mod observer;
 pub mod parts;
 pub mod prune;
+pub mod refusals;
 pub mod retention;
 mod s3;
 pub mod segment;

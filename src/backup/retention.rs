@@ -3,7 +3,8 @@
 //! Invariants, for each cluster of a place by itself:
 //! 1. A backup of a keyspace goes only if a newer good one stays. So two commands never each rely on what the other deletes.
 //! 2. A restore to any time since the cutoff gives what it gave before. So the last backup before the cutoff stays. The changes of
-//!    such a time are in a backup that has ended after it, which stays too.
+//!    such a time are in a backup that has ended after it, which stays too. The last whole backup before the cutoff
+//!    stays as well, because a restore refuses the others.
 //! 3. A stopped restore finds the backups with which it began.
 //! 4. A chain goes only if no backup and no hold names it, and no backup would go on with it.
 //!
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::hold::Needs;
-use super::manifest::{Job, JobName, Manifest};
+use super::manifest::{Job, JobName, Manifest, Saved};
 use super::names::{ChainName, ManifestName, label};
 use crate::types::time::WallMs;
 
@@ -26,6 +27,7 @@ pub struct Backup {
     cluster: String,
     complete: bool,
     has_users: bool,
+    is_split: bool,
     job: Option<Job>,
     pub parts: Vec<Part>,
 }
@@ -71,7 +73,7 @@ pub enum Verdict {
 }
 
 /// What a restore looks for in the manifests.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Content<'a> {
     Keyspace(&'a str),
     Users,
@@ -93,6 +95,7 @@ impl Backup {
     pub fn of(name: ManifestName, manifest: Manifest, chains: &mut BTreeSet<Arc<ChainName>>) -> Backup {
         let Manifest { cluster, complete, keyspaces, users, job, .. } = manifest;
         let mark = keyspaces.iter().map(|saved| saved.mark_ms).max().unwrap_or(WallMs(0));
+        let is_split = keyspaces.iter().any(Saved::is_split);
         let mut parts = Vec::with_capacity(keyspaces.len());
         for saved in keyspaces {
             let chain = chains.get(&saved.chain).cloned().unwrap_or_else(|| Arc::new(saved.chain));
@@ -102,7 +105,7 @@ impl Backup {
             let changes = saved.changes.map(|changes| Box::new(changes.chain));
             parts.push(Part { chain, changes, long_name, files, is_damaged: false });
         }
-        Backup { name, mark, cluster, complete, has_users: users.is_some(), job, parts }
+        Backup { name, mark, cluster, complete, has_users: users.is_some(), is_split, job, parts }
     }
 
     pub fn keyspaces(&self) -> impl Iterator<Item = &str> {
@@ -180,6 +183,7 @@ pub fn decide(backups: &[Backup], wish: &Wish, restores: &BTreeSet<u128>, now: W
     let restored = restored(backups, restores);
     let mut has_good = BTreeSet::new();
     let mut at_cutoff = BTreeSet::new();
+    let mut whole_at_cutoff = BTreeSet::new();
     let mut verdicts = Vec::new();
     for backup in backups {
         let cluster = backup.cluster.as_str();
@@ -196,7 +200,8 @@ pub fn decide(backups: &[Backup], wish: &Wish, restores: &BTreeSet<u128>, now: W
                 let mut stays_whole = !scope.owns(backup, now);
                 for content in backup.contents() {
                     let keyspace = if let Content::Keyspace(name) = content { Some(name) } else { None };
-                    if at_cutoff.insert((cluster, content)) {
+                    let is_last_whole = !backup.is_split && whole_at_cutoff.insert((cluster, content));
+                    if at_cutoff.insert((cluster, content)) || is_last_whole {
                         kept.extend(keyspace.map(String::from));
                         stays_whole |= keyspace.is_none();
                     }

@@ -1,7 +1,7 @@
 //! Saves the changes of the keyspaces that have a history (rules 18 and 19 of `src/backup/mod.rs`).
 //!
 //! Trouble with a history never costs a backup its records. The backup then has no changes of that keyspace, and the next one
-//! begins where this one should have begun.
+//! begins where this one should have begun. The command reports that as a failure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -46,6 +46,24 @@ pub struct ChangeSaver<'a> {
     /// By the id of each keyspace with a history: what the manifest says if none of its changes are saved.
     unsaved: BTreeMap<u32, SavedChanges>,
     readers: Vec<Reader<'a>>,
+    missing: MissingChanges,
+}
+
+/// The changes that a backup should have saved, and has not. Each text names a keyspace and the cause.
+#[derive(Default)]
+pub struct MissingChanges {
+    /// A later backup can still save these.
+    pub unsaved: Vec<String>,
+    /// These have left the window of the history.
+    pub lost: Vec<String>,
+    /// Whether a resumed scan is among the causes. The next backup won't meet that one.
+    pub has_resumed_scan: bool,
+}
+
+impl MissingChanges {
+    fn add(&mut self, keyspace: &KeyspaceInfo, why: &str) {
+        self.unsaved.push(format!("it has no changes of {}: {why}", keyspace.name));
+    }
 }
 
 /// Reads one history.
@@ -55,12 +73,15 @@ struct Reader<'a> {
     changes: SavedChanges,
     /// Where each shard goes on.
     next: Vec<HistoryPosition>,
+    /// Says which changes have left the window before any backup has saved them.
+    lost: Option<String>,
 }
 
 impl<'a> ChangeSaver<'a> {
     /// Notes the ends of all shards. It must return before these keyspaces are read.
     pub async fn begin(saver: &'a Saver<'a>, keyspaces: &[&'a KeyspaceInfo]) -> ChangeSaver<'a> {
-        let mut this = ChangeSaver { saver, unsaved: BTreeMap::new(), readers: Vec::new() };
+        let missing = MissingChanges::default();
+        let mut this = ChangeSaver { saver, unsaved: BTreeMap::new(), readers: Vec::new(), missing };
         for &keyspace in keyspaces {
             let Some(history) = &keyspace.history else { continue };
             let log = LogId(history.log);
@@ -73,7 +94,11 @@ impl<'a> ChangeSaver<'a> {
             let changes =
                 SavedChanges { log, after, until: after, clock_steps, doubts, max_skew_ms: None, chain, tip };
             this.unsaved.insert(keyspace.id, changes.clone());
-            let mut reader = Reader { saver, keyspace, changes, next: Vec::new() };
+            if history.state == "enabling" {
+                note(format!("backup: the history of {} is still being switched on", keyspace.name));
+                continue;
+            }
+            let mut reader = Reader { saver, keyspace, changes, next: Vec::new(), lost: None };
             match reader.seek(Start::End(true)).await {
                 Ok((_, ends)) => {
                     reader.next = ends;
@@ -82,15 +107,15 @@ impl<'a> ChangeSaver<'a> {
                     }
                     this.readers.push(reader);
                 }
-                Err(error) => reader.warn(&error.message),
+                Err(error) => this.missing.add(keyspace, &error.message),
             }
         }
         this
     }
 
     /// Saves the changes, after all records have been read.
-    pub async fn finish(self, saved: &mut SavedById) {
-        let ChangeSaver { saver, mut unsaved, readers } = self;
+    pub async fn finish(self, saved: &mut SavedById) -> MissingChanges {
+        let ChangeSaver { saver, mut unsaved, readers, mut missing } = self;
         // A backup that claimed a time in the future would be restored in place of later ones. So both clocks must have reached it.
         let marks = saved.values().map(|saved| saved.mark_ms);
         let until = marks.chain(saver.cluster.time()).max().unwrap_or_default().min(now());
@@ -98,17 +123,28 @@ impl<'a> ChangeSaver<'a> {
         for reader in readers {
             let Some(records) = saved.get(&reader.keyspace.id) else { continue };
             if saver.has_resumed_scan(records) {
-                reader.warn("its scan was resumed, so it began before the history was looked at");
+                missing.add(
+                    reader.keyspace,
+                    "its scan was resumed, so it began before the history was looked at",
+                );
+                missing.has_resumed_scan = true;
             } else if reader.changes.after.ms < until {
                 ready.push(reader);
             }
         }
-        for reader in read_all(ready, until).await {
+        for reader in read_all(ready, until, &mut missing).await {
+            // A table that has only a stream was never meant to be restored to any time.
+            let is_only_stream = reader.keyspace.history.as_ref().is_some_and(|of| of.uses == ["stream"]);
+            match reader.lost {
+                Some(lost) if is_only_stream => note(format!("backup: {lost}")),
+                lost => missing.lost.extend(lost),
+            }
             unsaved.insert(reader.keyspace.id, reader.changes);
         }
         for (id, saved) in saved {
             saved.changes = unsaved.remove(id);
         }
+        missing
     }
 }
 
@@ -123,7 +159,11 @@ fn last_saved<'a>(saver: &'a Saver<'_>, keyspace: &str, log: LogId) -> Option<&'
 }
 
 /// Makes passes until [`Passes`] needs no more. Returns the readers that have all changes up to the time `until`.
-async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>> {
+async fn read_all<'a>(
+    mut readers: Vec<Reader<'a>>,
+    until: WallMs,
+    missing: &mut MissingChanges,
+) -> Vec<Reader<'a>> {
     // Each reader keeps its own positions.
     let mut passes = Passes::up_to(until, ());
     for pass in 0..PASSES_MAX {
@@ -132,7 +172,7 @@ async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>
                 if pass == 0 { reader.first_pass(&mut passes).await } else { reader.pass(&mut passes).await };
             match read {
                 Ok(()) => readers.push(reader),
-                Err(error) => reader.warn(&error.message),
+                Err(error) => missing.add(reader.keyspace, &error.message),
             }
         }
         // The first pass has found where the changes begin, and they can't end before that.
@@ -152,16 +192,15 @@ async fn read_all(mut readers: Vec<Reader<'_>>, until: WallMs) -> Vec<Reader<'_>
         }
     }
     for reader in readers {
-        reader.warn("changes with old stamps keep coming, so the clock of a node may be behind");
+        missing.add(
+            reader.keyspace,
+            "changes with old stamps keep coming, so the clock of a node may be behind",
+        );
     }
     Vec::new()
 }
 
 impl Reader<'_> {
-    fn warn(&self, why: &str) {
-        note(format!("backup: warning: this backup has no changes of {}: {why}", self.keyspace.name));
-    }
-
     fn shards(&self) -> proto::HistoryShards {
         proto::HistoryShards { log: self.changes.log.0, ..Default::default() }
     }
@@ -201,8 +240,8 @@ impl Reader<'_> {
             }
         }
         if saved != Moment::default() && saved != self.changes.after {
-            note(format!(
-                "backup: warning: the changes of {} from {} to {} are in no backup, and the cluster no longer has them; \
+            self.lost = Some(format!(
+                "the changes of {} from {} to {} are in no backup, and the cluster no longer has them; \
                  `quoral history keep` makes its window longer",
                 self.keyspace.name,
                 saved.ms.utc(),

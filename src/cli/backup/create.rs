@@ -16,7 +16,7 @@ use crate::backup::store::Store;
 use crate::cli::global::{Global, parse_ttl};
 use crate::cli::output::{self, CliError, CliResult, Exit, note};
 
-/// So many backups are made at most, until one is whole.
+/// So many backups are made at most, until one has no flaw.
 const TRIES: u32 = 3;
 
 /// Save keyspaces, their settings and the users, while clients work.
@@ -26,7 +26,8 @@ const TRIES: u32 = 3;
   quoral backup create s3://bucket/quoral --every 1m --keep 14d
 
 For a keyspace with a feed, only the changes since the last backup are saved.
-If the command is stopped, the same command resumes it.")]
+If the command is stopped, the same command resumes it. It exits with 5 if the
+saved backup may have a part of a transaction, or lacks changes of a history.")]
 pub struct CreateArgs {
     #[command(flatten)]
     pub(super) store: StoreArgs,
@@ -82,11 +83,10 @@ impl CreateArgs {
         };
         let mut made = round.back_up(if self.full { Kind::Full } else { Kind::Incremental }).await?;
         for _ in 1..TRIES {
-            if round.may_pause
-                && made.is_worth_another_try()
-                && let Some(split) = &made.split
+            if made.is_worth_another_try(round.may_pause)
+                && let Some(flaws) = made.flaws()
             {
-                note(format!("backup: it is saved, but one more follows, because it is not whole: {split}"));
+                note(format!("backup: it is saved, but one more follows, because {flaws}"));
                 made.follow_with(round.back_up(Kind::Incremental).await?);
             }
         }
@@ -108,10 +108,14 @@ impl CreateArgs {
             made.follow_with(round.back_up(Kind::Incremental).await?);
         }
         let deleted = self.delete_old(global, &round, &mut made).await;
-        if let Some(split) = &made.split {
-            note(format!("backup: warning: it is saved, but may have a part of a transaction: {split}"));
+        let flawed = made.flaws().map(|flaws| format!("the backup is saved, but {flaws}"));
+        if let Some(failure) = made.failure.or(deleted.err()) {
+            if let Some(flawed) = flawed {
+                note(format!("backup: {flawed}"));
+            }
+            return Err(failure.into());
         }
-        Ok(made.failure.map_or(deleted, Err)?)
+        flawed.map_or(Ok(()), |flawed| Err(RoundError::Flawed(flawed)))
     }
 
     /// Deletes the backups that are too old for `--keep`, if that is due. Pruning also verifies the files on which

@@ -16,6 +16,7 @@ use quoral_client::Credentials;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::allowed::Allowed;
 use super::cluster::{ASK_EVERY, Cluster};
 use super::restore::Restore;
 use super::store_args::StoreArgs;
@@ -51,6 +52,8 @@ pub struct DrillArgs {
     /// Where the node gets its folder. [default: $TMPDIR or /tmp]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    allowed: Allowed,
 }
 
 impl DrillArgs {
@@ -77,6 +80,7 @@ impl DrillArgs {
             with_data: true,
             replaces_default: false,
             disables_table_ttl: false,
+            allowed: self.allowed,
         }
         .run()
         .await?

@@ -3,6 +3,7 @@
 //! `src/backup/mod.rs` has the rules, whose numbers these files cite, and the format. Here are the verbs, what they print, and the steps
 //! that talk to a cluster: `round.rs` makes a backup, and `restore.rs` brings one back.
 
+mod allowed;
 mod changes;
 mod cluster;
 mod create;

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::allowed::Allowed;
 use super::cluster::Cluster;
 use super::destination::{Destination, State};
 use super::fill::Source;
@@ -52,8 +53,8 @@ pub struct RestoreArgs {
     new_name: Option<String>,
     /// Restore the state of this time. [default: the newest backup]
     ///
-    /// A time such as 2026-03-01T14:05:00Z, a Unix time, or how long ago, such as 1h30m. A keyspace whose changes of
-    /// that time are not saved gets the last backup that had ended by then.
+    /// A time such as 2026-03-01T14:05:00Z, a Unix time, or how long ago, such as 1h30m. A keyspace without a
+    /// history gets the last backup that had ended by then.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Option<WallMs>,
     /// Also restore users and their rights, without tokens.
@@ -68,6 +69,8 @@ pub struct RestoreArgs {
     /// Restore DynamoDB tables with their TTL disabled, so that they keep their expired items.
     #[arg(long)]
     disable_table_ttl: bool,
+    #[command(flatten)]
+    allowed: Allowed,
 }
 
 impl RestoreArgs {
@@ -85,6 +88,7 @@ impl RestoreArgs {
             with_data: !self.users_only,
             replaces_default: self.replace_default,
             disables_table_ttl: self.disable_table_ttl,
+            allowed: self.allowed,
         };
         let report = restore.run().await.map_err(|mut error| {
             if self.users && error.exit == Exit::Conflict {
@@ -121,6 +125,7 @@ pub struct Restore<'a> {
     pub with_data: bool,
     pub replaces_default: bool,
     pub disables_table_ttl: bool,
+    pub allowed: Allowed,
 }
 
 pub struct Report {
@@ -196,25 +201,22 @@ impl Restore<'_> {
         let existing = cluster.keyspaces().await?;
         let (catalog, at) = self.catalog(&existing).await?;
         let selected = catalog.select(self.only, at, &Terminal).await;
-        if let Some(at) = self.at {
-            self.warn_of_time(at, &existing, &selected);
-        }
+        let unsaved = self.at.map_or_else(Vec::new, |at| self.warn_of_time(at, &existing, &selected));
         let (manifest, selection) = selected?;
         let exact = if selection.exact.is_empty() { None } else { at };
         let restoring = match exact {
             Some(at) => format!("{}-{:x}", self.name(manifest), at.0),
             None => self.name(manifest),
         };
+        // A restore that was stopped has passed these checks, or the user has allowed its flaws.
+        if self.with_data && !existing.iter().any(|info| info.restoring.starts_with(&restoring)) {
+            self.allowed.check(&catalog, &selection, self.only, self.at, &unsaved).await?;
+        }
         let owner = format!("{restoring} {}", cluster.id);
         let taken =
             Hold::take_for_restore(store, &owner, cluster.clock(), manifest, &selection, &Terminal).await?;
         *hold = taken.map(|hold| RestoreHold { hold, restoring: restoring.clone() });
-        if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
-            note(format!("restore: {lack}"));
-        }
-        if let Some(split) = selection.split().filter(|_| self.with_data) {
-            note(format!("restore: warning: {split}, so the data may have a part of a transaction"));
-        }
+        self.warn_of_lacks(&selection);
         let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
         if self.with_users {
             let saved = selection.users.as_ref().ok_or_else(|| {
@@ -277,15 +279,29 @@ impl Restore<'_> {
         })
     }
 
-    /// Warns if `at` has not come yet, or if the cluster's histories have that time and the backups don't.
+    fn warn_of_lacks(&self, selection: &Selection) {
+        if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
+            note(format!("restore: {lack}"));
+        }
+        let unknown = selection.unchanged(|saved| saved.is_whole().is_none());
+        let unknown = (!unknown.is_empty())
+            .then(|| format!("the backup of {} is not known to be whole", some_names(&unknown)));
+        if let Some(split) = selection.split().or(unknown).filter(|_| self.with_data) {
+            note(format!("restore: warning: {split}, so the data may have a part of a transaction"));
+        }
+    }
+
+    /// Warns if `at` has not come yet, or if the cluster's histories have that time and the backups don't. Returns
+    /// the keyspaces of those histories.
     fn warn_of_time(
         &self,
         at: WallMs,
         existing: &[KeyspaceInfo],
         selected: &Result<(ManifestName, Selection), BackupError>,
-    ) {
+    ) -> Vec<String> {
         if let Err(problem) = check_past(at, now()) {
-            return note(format!("restore: warning: --at {problem}"));
+            note(format!("restore: warning: --at {problem}"));
+            return Vec::new();
         }
         let is_uncovered = |name: &String| match selected {
             // The time of a backup means that backup.
@@ -316,6 +332,7 @@ impl Restore<'_> {
                 at.utc()
             ));
         }
+        names
     }
 
     /// The name of this restore in the cluster map. Only the same command with the same backup has the same name. A restore to a

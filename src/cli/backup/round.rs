@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::changes::ChangeSaver;
+use super::changes::{ChangeSaver, MissingChanges};
 use super::cluster::Cluster;
 use super::delete::note_kept;
 use super::save::Saver;
@@ -71,8 +71,10 @@ pub enum Kind {
     Full,
 }
 
-/// Why no backup was made.
+/// Why a backup has failed.
 pub enum RoundError {
+    /// The backup is saved, but is not whole, or lacks changes of a history. `--every` goes on as after a success.
+    Flawed(String),
     /// A restore has closed the keyspaces that were to be saved. `--every` retries until the restore has ended.
     Closed,
     Other(CliError),
@@ -93,6 +95,7 @@ impl From<BackupError> for RoundError {
 impl From<RoundError> for CliError {
     fn from(error: RoundError) -> CliError {
         match error {
+            RoundError::Flawed(message) => CliError::new(Exit::Unavailable, message),
             RoundError::Closed => CliError::error(NOTHING_OPEN),
             RoundError::Other(error) => error,
         }
@@ -106,7 +109,8 @@ pub struct Made {
     /// The last keyspace that could not be saved.
     pub failure: Option<CliError>,
     /// Why it may have a part of a transaction.
-    pub split: Option<Split>,
+    split: Option<Split>,
+    missing: MissingChanges,
     pub is_pruning_due: bool,
     /// The chains that it has written from their beginning.
     pub fresh: BTreeSet<ChainName>,
@@ -115,8 +119,20 @@ pub struct Made {
 }
 
 impl Made {
-    /// Whether it is not whole for a reason that another backup may not meet.
-    pub fn is_worth_another_try(&self) -> bool {
+    /// Says what a restore would miss in the saved keyspaces.
+    pub fn flaws(&self) -> Option<String> {
+        let split = self.split.iter().map(|split| format!("it may have a part of a transaction: {split}"));
+        let missing = self.missing.unsaved.iter().chain(&self.missing.lost).cloned();
+        let flaws: Vec<String> = split.chain(missing).collect();
+        (!flaws.is_empty()).then(|| flaws.join(". Also, "))
+    }
+
+    /// Whether it has a flaw for a reason that another backup may not meet.
+    pub fn is_worth_another_try(&self, may_pause: bool) -> bool {
+        self.missing.has_resumed_scan || (may_pause && self.may_become_whole())
+    }
+
+    fn may_become_whole(&self) -> bool {
         let has_scanned_with_feed =
             |saved: &Saved| saved.has_transactions() && saved.settings.feed && !saved.incremental;
         match self.split {
@@ -127,10 +143,11 @@ impl Made {
         }
     }
 
-    /// Replaces this backup by `next`, a further backup of the same command. The failure, the need to prune and the
-    /// fresh chains of this one are carried over, because the command has not acted on them yet.
+    /// Replaces this backup by `next`, a further backup of the same command. The failure, the lost changes, the
+    /// need to prune and the fresh chains of this one are carried over, because the command has not acted on them.
     pub fn follow_with(&mut self, mut next: Made) {
         next.failure = next.failure.or(self.failure.take());
+        next.missing.lost.append(&mut self.missing.lost);
         next.is_pruning_due |= self.is_pruning_due;
         next.fresh.append(&mut self.fresh);
         *self = next;
@@ -192,7 +209,7 @@ impl Round<'_> {
         let failure = match &made {
             Ok(made) => made.failure.as_ref(),
             Err(RoundError::Other(error)) => Some(error),
-            Err(RoundError::Closed) => None,
+            Err(RoundError::Flawed(_) | RoundError::Closed) => None,
         };
         if let Some(failure) = failure
             && self.store.failed_writes() > failed_writes
@@ -253,7 +270,7 @@ impl Round<'_> {
             job: None,
         };
         let mut failure = None;
-        let split = self.save_all(&base, &mut manifest, &mut failure).await?;
+        let (split, missing) = self.save_all(&base, &mut manifest, &mut failure).await?;
         manifest.format = manifest.needed_format();
         if manifest.keyspaces.is_empty() {
             return Err(match failure {
@@ -284,33 +301,34 @@ impl Round<'_> {
         self.confirm(&manifest).await;
         let chains = manifest.keyspaces.iter().map(|saved| saved.chain.clone());
         let fresh = chains.filter(|chain| chain.nonce == base.nonce).collect();
-        Ok(Made { name, manifest, failure, split, is_pruning_due, fresh, earlier: base.names })
+        Ok(Made { name, manifest, failure, split, missing, is_pruning_due, fresh, earlier: base.names })
     }
 
-    /// Adds the keyspaces that can be saved to the manifest, and says why they are not whole.
+    /// Adds the keyspaces that can be saved to the manifest, and says why they are not whole, and which changes they lack.
     async fn save_all(
         &self,
         base: &Base,
         manifest: &mut Manifest,
         failure: &mut Option<CliError>,
-    ) -> Result<Option<Split>, CliError> {
+    ) -> Result<(Option<Split>, MissingChanges), CliError> {
         let saver = Saver { cluster: self.cluster, store: self.store, base };
         let is_cas = |info: &&KeyspaceInfo| matches!(conflicts(info), Ok(Conflicts::Cas));
         // The `cas` keyspaces come last, because what transactions change from their beginning on is read twice.
         let (cas, others): (Vec<_>, Vec<_>) = self.wanted.keyspaces.iter().partition(is_cas);
         manifest.keyspaces.extend(self.save_each(&saver, &others, failure).await?.into_values());
         let mut split = None;
+        let mut missing = MissingChanges::default();
         if !cas.is_empty() {
             let changes = Box::pin(ChangeSaver::begin(&saver, &cas)).await;
             let mut catch_up = CatchUp::begin(self.cluster, cas.iter().map(|info| info.id).collect()).await;
             let mut saved = catch_up.during(Box::pin(self.save_each(&saver, &cas, failure))).await?;
             split = Box::pin(catch_up.finish(&saver, &mut saved, self.may_pause)).await?;
-            Box::pin(changes.finish(&mut saved)).await;
+            missing = Box::pin(changes.finish(&mut saved)).await;
             let whole = Some(split.is_none());
             manifest.keyspaces.extend(saved.into_values().map(|saved| Saved { whole, ..saved }));
         }
         manifest.keyspaces.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(split)
+        Ok((split, missing))
     }
 
     /// Returns the keyspaces that can be saved, and leaves the last failure in `failure`.
@@ -348,12 +366,12 @@ impl Round<'_> {
         Ok(all)
     }
 
-    /// Tells the nodes the marks. The backup is good even if this fails.
+    /// Tells the nodes the marks. The backup is good even if this fails. A keyspace that is not whole is left out,
+    /// so that the alert for old backups fires if that goes on.
     async fn confirm(&self, manifest: &Manifest) {
         for info in &self.wanted.keyspaces {
-            let Some(saved) = manifest.keyspaces.iter().find(|saved| saved.name == info.name) else {
-                continue;
-            };
+            let found = manifest.keyspaces.iter().find(|saved| saved.name == info.name);
+            let Some(saved) = found.filter(|saved| !saved.is_split()) else { continue };
             let request = proto::ConfirmBackupRequest {
                 keyspace: info.name.clone(),
                 keyspace_id: info.id,

@@ -121,7 +121,7 @@ fn whole_backups_and_cuts_under_faults_keep_the_sum_of_transfers() {
             assert!(!disturber.is_finished(), "a node has not come back");
             assert!(tries <= 20 + 4 * whole.len().min(cuts.len()), "most backups fail: {}", ended.said);
             // The command makes a second backup if it has resumed a scan.
-            let (Some(0), Some(line)) = (ended.code, ended.stdout.lines().last()) else { continue };
+            let (Some(0 | 5), Some(line)) = (ended.code, ended.stdout.lines().last()) else { continue };
             let backup: Value = serde_json::from_str(line).expect("JSON");
             if backup["whole"] == true {
                 whole.push(WallMs(backup["ended_ms"].as_u64().expect("a time")));

@@ -63,9 +63,11 @@ fn restore_between_two_backups(mut place: Place) {
     place.all(&["put changed 3", "del deleted", "put early 3", "put late 3"]);
     place.variables.remove("QUORAL_KEYSPACE");
     let too_soon = format!("backup restore PLACE --keyspace shop --as old --at {}", at.utc());
-    place.says(0, &too_soon, "run `quoral backup create` first");
+    place.says(3, &too_soon, "run `quoral backup create` first");
+    place.says(3, &too_soon, &format!("can be restored: {}", first["ended"].as_str().expect("a time")));
+    place.says(0, &format!("{too_soon} --allow-older"), "Restored from the last backup");
     place.exits(0, "keyspace drop old --yes");
-    place.says(4, "backup restore PLACE --at 2999-01-01T00:00:00Z", "check the time zone");
+    place.says(3, "backup restore PLACE --at 2999-01-01T00:00:00Z", "check the time zone");
     let second = place.json("backup create PLACE --keyspace shop");
     assert_eq!(saved(&second, "shop")["changes"]["from_ms"], saved(&first, "shop")["changes"]["until_ms"]);
     place.says(0, "backup list PLACE", "ANY TIME FROM");
@@ -103,7 +105,7 @@ fn a_restore_under_a_new_name_warns_only_of_its_own_keyspace() {
     // The restore warns only if `--at` is later than the end of the backup. This call lets the clock pass that time.
     moment();
     let restore = format!("backup restore PLACE --as copy --at {}", moment().utc());
-    place.says(0, &restore, "lack the changes of shop up to");
+    place.says(3, &restore, "lack the changes of shop up to");
 }
 
 #[test]
@@ -122,6 +124,19 @@ fn a_restore_that_stops_in_a_keyspace_without_changes_is_resumed_without_its_tim
     {
         assert!(ended.said.contains(part), "{}", ended.said);
     }
+}
+
+#[test]
+fn a_resumed_scan_is_followed_by_a_backup_that_saves_the_changes() {
+    let mut place = Place::folder();
+    let _cluster = start(&mut place, 1);
+    create(&place, "shop");
+    place.exits(0, "put a 1 --keyspace shop");
+    // Without its manifest, a backup looks like one that was stopped.
+    let stopped = place.json("backup create PLACE --keyspace shop");
+    std::fs::remove_file(place.root().join(stopped["manifest"].as_str().expect("a name"))).expect("removed");
+    let backup = place.json("backup create PLACE --keyspace shop");
+    assert!(saved(&backup, "shop")["changes"]["from_ms"].is_u64(), "{backup}");
 }
 
 #[test]
@@ -153,7 +168,10 @@ fn each_time_between_backups_has_whole_transfers() {
                 cluster.nodes[2].kill();
             }
             await_transfers();
-            let backup = place.json("backup create PLACE --no-pause");
+            // Its records need not be whole, so it may exit with 5.
+            let created = place.run("backup create PLACE --no-pause -o json");
+            let backup: Value =
+                serde_json::from_str(created.stdout.lines().last().expect(&created.said)).expect("JSON");
             // The end of the range is where a commit is most likely to be missed.
             let until = saved(&backup, "fed")["changes"]["until_ms"].as_u64().expect("saved changes");
             times.push(WallMs(until - 1));
@@ -188,7 +206,8 @@ fn a_new_history_does_not_cover_the_time_without_one() {
         saved(&backup, "shop")["changes"]["from_ms"].as_u64().ok_or(backup.to_string())
     });
     let restore = format!("backup restore PLACE --keyspace shop --as old --at {}", at.utc());
-    place.says(0, &restore, "Restored from the last backup that had ended by");
+    place.says(3, &restore, "no backup has the changes of shop");
+    place.says(0, &format!("{restore} --allow-older"), "Restored from the last backup that had ended by");
     assert_eq!(values(&content(&place, "old")["k"]), ["1"]);
 }
 

@@ -108,8 +108,8 @@ impl Histories for Proxy {
     }
 }
 
-/// Makes a backup of `shop` through a proxy, and returns what the command has said.
-fn back_up(place: &Place, cluster: &Cluster, trouble: Trouble) -> String {
+/// Makes a backup of `shop` through a proxy, checks its exit code, and returns what it has said.
+fn back_up(place: &Place, cluster: &Cluster, code: i32, trouble: Trouble) -> String {
     let runtime = Runtime::new().expect("a runtime");
     let address = runtime.block_on(async {
         let node = channel(cluster.nodes[0].client);
@@ -130,7 +130,7 @@ fn back_up(place: &Place, cluster: &Cluster, trouble: Trouble) -> String {
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         address
     });
-    place.exits(0, &format!("backup create PLACE --keyspace shop --endpoints {address}")).said
+    place.exits(code, &format!("backup create PLACE --keyspace shop --endpoints {address}")).said
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn all_shards_are_read_at_the_same_time() {
     let good = content(&place, "shop");
     let at = moment();
     load(&place, "shop", 40, "new");
-    let said = back_up(&place, &cluster, Trouble { shards_at_once: 4, ..Trouble::default() });
+    let said = back_up(&place, &cluster, 0, Trouble { shards_at_once: 4, ..Trouble::default() });
     assert!(!said.contains("warning"), "{said}");
     place.exits(0, &format!("backup restore PLACE --as copy --at {}", at.utc()));
     assert_same(&good, &content(&place, "copy"));
@@ -160,11 +160,12 @@ fn a_backup_goes_on_behind_a_dropped_volume_unless_its_records_may_lack_those_ch
     let at = moment();
     place.exits(0, "put b 2 --keyspace shop");
 
-    let said = back_up(&place, &cluster, Trouble { drops: 3, is_older_than_all: true, ..Trouble::default() });
-    assert!(said.contains("this backup has no changes of shop"), "{said}");
+    let said =
+        back_up(&place, &cluster, 5, Trouble { drops: 3, is_older_than_all: true, ..Trouble::default() });
+    assert!(said.contains("is saved, but it has no changes of shop"), "{said}");
     assert!(saved(&place.json("backup list PLACE"), "shop").get("changes").is_none());
 
-    let said = back_up(&place, &cluster, Trouble { drops: 3, ..Trouble::default() });
+    let said = back_up(&place, &cluster, 0, Trouble { drops: 3, ..Trouble::default() });
     assert!(!said.contains("warning"), "{said}");
     let backups = place.lines("backup list PLACE");
     let from = backups.iter().find_map(|backup| saved(backup, "shop")["changes"]["from_ms"].as_u64());
@@ -172,4 +173,16 @@ fn a_backup_goes_on_behind_a_dropped_volume_unless_its_records_may_lack_those_ch
     place.exits(3, &format!("backup restore PLACE --as copy --at {}", too_early.utc()));
     place.says(0, &format!("backup restore PLACE --as copy --at {}", at.utc()), "Restored to exactly");
     assert_same(&good, &content(&place, "copy"));
+}
+
+#[test]
+fn a_backup_fails_if_changes_have_left_the_window_since_the_last_one() {
+    let mut place = Place::folder();
+    let cluster = start(&mut place, 1);
+    create(&place, "shop --shards 1");
+    place.exits(0, "backup create PLACE --keyspace shop");
+    place.all(&["put a 1 --keyspace shop", "put b 1 --keyspace shop", "put c 1 --keyspace shop"]);
+    let said = back_up(&place, &cluster, 5, Trouble { drops: 2, ..Trouble::default() });
+    assert!(said.contains("are in no backup"), "{said}");
+    place.exits(0, "backup create PLACE --keyspace shop");
 }

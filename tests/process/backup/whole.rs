@@ -70,7 +70,7 @@ fn restore(place: &Place, backup: &serde_json::Value, number: usize) -> (i64, bo
 
 #[test]
 #[ignore = "CI runs it: ./check tests"]
-fn a_backup_has_whole_transactions_or_says_that_it_may_not() {
+fn a_backup_has_whole_transactions_or_fails() {
     let mut place = Place::folder();
     let mut cluster = start(&mut place, 3);
     place.all(&["keyspace create fed --conflicts cas --feed", "keyspace create plain --conflicts cas"]);
@@ -121,6 +121,11 @@ fn a_backup_has_whole_transactions_or_says_that_it_may_not() {
         [false, true]
     );
     stop_a_scan("unpaused");
-    place.says(0, "backup create unpaused --keyspace plain --no-pause", "may have a part of a transaction");
-    place.says(0, "backup restore unpaused --as doubted", "may have a part of a transaction");
+    place.says(5, "backup create unpaused --keyspace plain --no-pause", "may have a part of a transaction");
+    place.says(3, "backup restore unpaused --as doubted", "There is no whole backup");
+    place.says(0, "backup restore unpaused --as doubted --allow-split", "may have a part of a transaction");
+    stop_a_scan("endless");
+    let mut job = place.spawn_job("backup create endless --keyspace plain --no-pause --every 100ms");
+    job.await_note("may have a part of a transaction");
+    job.await_backup(&place, "endless", 1);
 }

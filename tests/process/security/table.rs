@@ -27,6 +27,7 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Kv/TransactGet",
             "Kv/Scan",
             "Feed/Watch",
+            "Feed/CatchUp",
             "Indexes/Query",
             "Cluster/Explain",
             "Histories/SeekHistory",
@@ -62,7 +63,6 @@ const ROWS: [(&str, &[&str]); 21] = [
             "Histories/KeepHistory",
             // These need several rights, and each user of the table has one.
             "Feed/ConfirmBackup",
-            "Feed/CatchUp",
             "Sites/ImportFromSite",
             "Sites/ConfirmSite",
         ],

@@ -62,6 +62,22 @@ async fn changes_go_with_their_backup_and_each_time_since_the_cutoff_stays_cover
 }
 
 #[tokio::test]
+async fn the_newest_whole_backup_stays_whatever_its_age() {
+    let place = Place::new();
+    let add = async |number, whole| {
+        let mut keyspace = saved(number, "a", None);
+        keyspace.whole = Some(whole);
+        place.add(manifest(number, vec![keyspace])).await;
+    };
+    for (number, whole) in [(1, true), (2, true), (3, false), (4, false)] {
+        add(number, whole).await;
+    }
+    assert_eq!(prune(&place, 0).await.0, [2, 4]);
+    add(5, true).await;
+    assert_eq!(prune(&place, 0).await.0, [5]);
+}
+
+#[tokio::test]
 async fn a_restore_between_two_backups_keeps_both() {
     let place = place().await;
     let (newest, selection) = place.select(None, 150).await.expect("a backup");

@@ -3,6 +3,7 @@
 mod choosing;
 mod cuts;
 mod deleting;
+mod refusals;
 
 use quoral::types::ids::LogId;
 use quoral::types::time::WallMs;
