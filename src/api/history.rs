@@ -8,6 +8,7 @@ use bytes::Bytes;
 pub use crate::ring::discard::Discard;
 use crate::ring::histories::Log;
 use crate::ring::layout::ClusterMap;
+use crate::types::error::{Cause, Failure};
 use crate::types::ids::{LogId, NodeId};
 use crate::types::key::{Key, Position};
 use crate::types::log_position::{LogPosition, Shard};
@@ -56,9 +57,29 @@ pub struct HistoryPage {
     pub is_at_end: bool,
     /// Whether nothing will come either, because the log is closed or `until` is reached.
     pub is_closed: bool,
+    /// Whether it is closed, and changes from before the end may be missing (`src/ring/endings.rs`).
+    pub has_gap: bool,
+}
+
+/// What a reader gets after the last change before a gap.
+pub fn gap_at_end() -> Failure {
+    let text = "the history ends here, and may lack its last changes, because the nodes could not file them before \
+                it was switched off or its keyspace was dropped";
+    Failure::with_text(Cause::FeedGap(text.into()), text)
 }
 
 impl HistoryPage {
+    /// Turns a gap into an error. If the page has changes, the reader gets those first, and the error with its next call.
+    pub fn reporting_gap(self) -> Result<HistoryPage, Failure> {
+        if !self.has_gap {
+            return Ok(self);
+        }
+        if self.changes.is_empty() {
+            return Err(gap_at_end());
+        }
+        Ok(HistoryPage { is_at_end: false, is_closed: false, has_gap: false, ..self })
+    }
+
     /// Counts against the limits of the client.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(|(_, key, change)| change_bytes(key, change)).sum()

@@ -46,9 +46,9 @@
 //! # Caveats
 //!
 //! - Different keys have no order, even under one partition key. Readers never pass an absent page.
-//! - A log has no final page. Whoever switches it off drains it first, and a closed log ends at its first absent page. Of the
-//!   changes that are made after that drain, any may be missing. Their outboxes are thrown away. So the log of a dropped keyspace stays open for
-//!   as long as it can be restored (`src/ring/kept.rs`).
+//! - A log has no final page. Whoever switches it off drains it first, and a closed log ends at its first absent page. The
+//!   outboxes that are left are thrown away. So the log of a dropped keyspace stays open until it is drained, and for as long as it
+//!   can be restored (`src/ring/kept.rs`). If a last drain fails, readers are told of the gap (`src/ring/endings.rs`).
 //! - While the partition of its next page lacks a majority or room, a shard files nothing. Writes of a key are throttled once its
 //!   outbox is full. Only seals may use the reserve of a full disk, so that volumes can still be dropped.
 //! - The budget counts what a node reads and files itself. As a replica it answers other nodes as it does for any get or write, and

@@ -7,7 +7,8 @@
 //!
 //! Invariants, which the decoder checks (`src/ring/history_checks.rs`):
 //! 1. The volumes have consecutive numbers, up to the newest one, which is not sealed. There are volumes exactly if there are logs.
-//! 2. A closed log has no use. Any other has a use or a running restore, and is the newest log of a `cas` keyspace in the map.
+//! 2. A closed log has no use. Any other has a use or a running restore or awaits its last drain, and is the newest
+//!    log of a `cas` keyspace in the map.
 //! 3. While a restore fills a keyspace, its log is not `Open`, because imports are no changes.
 //! 4. Only the last stream of a log can be open, and only while its keyspace is not dropped.
 
@@ -22,14 +23,14 @@ use super::partition::Partitions;
 use crate::dynamodb::keys::KeySchema;
 use crate::types::change_ends::DroppedEnds;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion, PartitionId};
-use crate::types::limits::HISTORY_WINDOW;
+use crate::types::limits::{HISTORY_WINDOW, HISTORY_WINDOW_UNNAMED};
 use crate::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Histories {
-    /// `None` stands for [`HISTORY_WINDOW`].
+    /// The first log sets it, unless a release up to 0.5.0 has begun that log. See [`Histories::window`].
     pub window_ms: Option<u64>,
     pub logs: BTreeMap<LogId, Log>,
     pub volumes: BTreeMap<VolumeNumber, Volume>,
@@ -84,6 +85,9 @@ pub struct Log {
     /// The encoded map has it in a section of its own.
     #[serde(skip)]
     pub fate: Option<Fate>,
+    /// Whether it has ended, and its last changes may not be filed (`src/ring/endings.rs`). That has a section too.
+    #[serde(skip)]
+    pub has_gap: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +135,9 @@ pub struct Stream {
 pub struct StreamEnd {
     /// One for each shard. Empty if the stream ends with the log, which has ended then.
     pub ends: Vec<LogPosition>,
+    /// Whether changes from before the end may lie behind `ends`. The encoded map has it with the gaps of logs.
+    #[serde(skip)]
+    pub has_gap: bool,
 }
 
 /// DynamoDB's `StreamViewType`.
@@ -159,14 +166,16 @@ pub struct HistoryUpdate {
 pub enum StreamUpdate {
     /// Changes nothing if a stream with this view is open. `begins` is empty if the keyspace has no open log.
     Begin { view: StreamView, begins: Vec<LogPosition> },
-    /// Changes nothing if no stream is open. `ends` may be empty if the log has no other use.
-    End { ends: Vec<LogPosition> },
+    /// Changes nothing if no stream is open. `ends` may be empty if the log has no other use. `has_gap` says that the
+    /// drain has failed.
+    End { ends: Vec<LogPosition>, has_gap: bool },
 }
 
 impl Histories {
     /// For how long changes are kept at least.
     pub fn window(&self) -> Duration {
-        self.window_ms.map_or(HISTORY_WINDOW, Duration::from_millis)
+        let usual = if self.logs.is_empty() { HISTORY_WINDOW } else { HISTORY_WINDOW_UNNAMED };
+        self.window_ms.map_or(usual, Duration::from_millis)
     }
 
     /// The log that takes the changes of a keyspace. It is `Enabling` or `Open`.
@@ -224,7 +233,7 @@ impl Log {
         matches!(self.state, LogState::Closed { .. })
     }
 
-    /// Whether clients can make no further change. Readers stop at the first absent page of such a log.
+    /// Whether clients can make no further change. The log of a dropped keyspace may still file earlier ones.
     pub fn has_ended(&self) -> bool {
         self.is_closed() || self.dropped().is_some()
     }
@@ -234,6 +243,11 @@ impl Log {
             Some(Fate::Dropped(dropped)) => Some(dropped),
             Some(Fate::Erasing | Fate::Erased) | None => None,
         }
+    }
+
+    /// Whether its keyspace is dropped, and is kept only until the last changes are filed (`src/ring/endings.rs`).
+    pub fn awaits_drain(&self) -> bool {
+        self.has_gap && self.dropped().is_some()
     }
 
     pub fn is_discarded(&self) -> bool {

@@ -59,6 +59,9 @@ impl ClusterMap {
         if !self.has_sound_dropped_ends() {
             return Err(Invalid::new("dropped ends", "are too many, or need a higher level"));
         }
+        if !self.has_sound_gaps() {
+            return Err(Invalid::new("gaps", "are in a history that has not ended, or need a higher level"));
+        }
         let mut with_newer_log = BTreeSet::new();
         for (id, log) in histories.logs.iter().rev() {
             check_long_name("name", &log.name)?;
@@ -97,7 +100,7 @@ impl ClusterMap {
         let keyspace = self.keyspace_by_id(log.keyspace);
         let name = if log.dropped().is_some() { &kept_name(log.keyspace, &log.name) } else { &log.name };
         let is_served = keyspace.is_some_and(|of| of.name == *name && of.conflicts == Conflicts::Cas)
-            && (log.has_use() || self.is_in_restore(id));
+            && (log.has_use() || log.awaits_drain() || self.is_in_restore(id));
         let fits_fate = match &log.fate {
             None => true,
             Some(Fate::Dropped(dropped)) => {

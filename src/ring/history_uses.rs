@@ -13,7 +13,7 @@ use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, LogId, PartitionId};
-use crate::types::limits::{HISTORY_SHARDS, HISTORY_SHARDS_MAX, HISTORY_WINDOW, NODES_PER_SHARD};
+use crate::types::limits::{HISTORY_SHARDS, HISTORY_SHARDS_MAX, NODES_PER_SHARD};
 use crate::types::log_position::{LogPosition, Shard, VolumeNumber};
 use crate::types::policy::{Conflicts, Keyspace};
 use crate::types::time::{WallMs, millis};
@@ -97,11 +97,11 @@ impl ClusterMap {
     /// The next map, in which all histories keep their changes for `window`. `None` if they do so already.
     pub fn with_history_window(&self, window: Duration) -> Result<Option<ClusterMap>, Invalid> {
         self.level.require(Feature::History)?;
-        if millis(window) == millis(self.modes.histories.window()) {
+        if self.modes.histories.window_ms == Some(millis(window)) {
             return Ok(None);
         }
         let mut next = self.next_version()?;
-        next.histories_mut().window_ms = Some(millis(window)).filter(|ms| *ms != millis(HISTORY_WINDOW));
+        next.histories_mut().window_ms = Some(millis(window));
         next.check_histories()?;
         Ok(Some(next))
     }
@@ -144,9 +144,10 @@ impl ClusterMap {
         let is_too_old = |log: &Log| {
             log.dropped().is_some_and(|dropped| !histories.volumes.contains_key(&dropped.last_volume))
         };
+        let is_unused = |log: &Log| !log.has_use() && !log.awaits_drain();
         let unused = histories
             .open_logs()
-            .filter(|(id, log)| (!log.has_use() || is_too_old(log)) && !is_restored(*id));
+            .filter(|(id, log)| (is_unused(log) || is_too_old(log)) && !is_restored(*id));
         for (id, is_too_old) in Vec::from_iter(unused.map(|(id, log)| (id, is_too_old(log)))) {
             self.close_log(id);
             if is_too_old {
@@ -211,6 +212,9 @@ impl ClusterMap {
         if self.modes.histories.logs.contains_key(&id) {
             return Err(Invalid::new("history", "can begin for only one keyspace at a time").into());
         }
+        if self.modes.histories.logs.is_empty() {
+            self.histories_mut().window_ms = Some(millis(self.modes.histories.window()));
+        }
         let is_empty = is_new && !self.modes.restoring.contains_key(&keyspace.id);
         let open = LogState::Open { since: Stamp::at(update.now), wall: update.now };
         let usual_shards =
@@ -226,6 +230,7 @@ impl ClusterMap {
             recovery: None,
             streams: Vec::new(),
             fate: None,
+            has_gap: false,
         };
         Ok((id, log))
     }
@@ -259,12 +264,13 @@ impl ClusterMap {
                 });
             }
             (StreamUpdate::End { .. }, None) => {}
-            (StreamUpdate::End { ends }, Some(_)) => {
+            (StreamUpdate::End { ends, has_gap }, Some(_)) => {
                 if !ends.is_empty() || log.is_wanted || log.recovery.is_some() || self.is_in_restore(id) {
                     log.check_positions(ends)?;
                 }
                 if let Some(stream) = log.streams.last_mut() {
-                    stream.ended = Some(StreamEnd { ends: ends.clone() });
+                    let has_gap = *has_gap && self.level.brings().history_gaps;
+                    stream.ended = Some(StreamEnd { ends: ends.clone(), has_gap });
                 }
             }
         }

@@ -82,18 +82,24 @@ pub struct Edit {
     /// The keyspace of a proposal that may have been decided without this node knowing.
     doubt: Option<Keyspace>,
     now: WallMs,
+    is_undrained: bool,
 }
 
 impl Edit {
     /// Begins a change of the newest map. If `if_version` is given, the change fails unless the map has that
     /// version.
     pub fn new(change: KeyspaceChange, if_version: Option<MapVersion>) -> Edit {
-        Edit { change, if_version, target: None, doubt: None, now: WallMs(0) }
+        Edit { change, if_version, target: None, doubt: None, now: WallMs(0), is_undrained: false }
     }
 
     /// The same change, with the time that the map notes for a drop.
     pub fn at(self, now: WallMs) -> Edit {
         Edit { now, ..self }
+    }
+
+    /// The same change, for a keyspace whose history may have changes that are not filed (`src/ring/endings.rs`).
+    pub fn undrained(self) -> Edit {
+        Edit { is_undrained: true, ..self }
     }
 
     /// What to do with `map`, which is the newest one. Returns an error if the change is not possible, or no
@@ -197,6 +203,9 @@ impl Edit {
         if let Some(history) = &update.modes.history {
             let changed = next.update_history(&new, history, false);
             changed.map_err(|error| if self.may_be_made() { KeyspaceError::InDoubt } else { error })?;
+            if self.is_undrained {
+                next.note_undrained_update(map, old.id);
+            }
         }
         if new == old && audit.is_none() && next.modes == map.modes {
             return Ok(Next::Done(old, map.version));
@@ -224,6 +233,9 @@ impl Edit {
         // The keyspace still exists, so no earlier proposal of this change was decided.
         let is_default = name == DEFAULT_KEYSPACE;
         let mut next = if is_default { map.with_successor(&old)? } else { map.next_version()? };
+        if self.is_undrained {
+            next.note_undrained_drop(old.id);
+        }
         next.drop_keyspace(old.id, self.now);
         // It may have been the target of a restore.
         next.end_unused_logs();

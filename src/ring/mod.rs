@@ -50,6 +50,7 @@ pub mod decree;
 pub mod discard;
 pub mod dropped;
 mod dropped_ends;
+mod endings;
 mod flow;
 mod format;
 pub mod founding;

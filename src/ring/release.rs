@@ -141,6 +141,8 @@ pub struct Brings {
     pub quotas: bool,
     /// Whether the cluster map notes the complete restores of `cas` keyspaces (`src/version/restored.rs`).
     pub complete_restores: bool,
+    /// Whether the cluster map notes the histories and streams that may lack their last changes (`src/ring/endings.rs`).
+    pub history_gaps: bool,
 }
 
 impl ReleaseLevel {
@@ -216,6 +218,7 @@ impl ReleaseLevel {
             judged_stops: level >= 15,
             quotas: level >= 15,
             complete_restores: level >= 15,
+            history_gaps: level >= 16,
         }
     }
 }

@@ -46,6 +46,8 @@ const DROPPED_ENDS: u8 = 15;
 const AUTOMATION: u8 = 16;
 const QUOTAS: u8 = 17;
 const RESTORED: u8 = 18;
+/// The logs and streams that may lack their last changes.
+const GAPS: u8 = 24;
 
 /// The encoded parts, by their tags.
 struct Sections(BTreeMap<u8, Bytes>);
@@ -90,6 +92,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(AUTOMATION, &map.plans.automation)?;
     sections.put(QUOTAS, quotas)?;
     sections.put(RESTORED, restored)?;
+    sections.put(GAPS, &histories.gaps())?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -120,6 +123,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         log.fate = fates.remove(id);
     }
     modes.histories.dropped_ends = sections.get(DROPPED_ENDS)?;
+    modes.histories.set_gaps(&sections.get(GAPS)?);
     let mut tables: BTreeMap<KeyspaceId, Arc<Table>> = sections.get(TABLES)?;
     for (id, json) in sections.get::<BTreeMap<KeyspaceId, String>>(EXTENDED_TABLES)? {
         tables.insert(id, serde_json::from_str(&json).map_err(|_| postcard::Error::SerdeDeCustom)?);

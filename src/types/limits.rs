@@ -403,8 +403,11 @@ pub const SWEEP_RANGES: usize = 64;
 /// A background job whose oldest work has been due for this long does not rest any more.
 pub const BACKLOG_URGENT: Duration = Duration::from_secs(5);
 
-/// For how long histories keep their changes, unless an operator says otherwise. DynamoDB's streams do the same.
-pub const HISTORY_WINDOW: Duration = Duration::from_secs(24 * 3_600);
+/// For how long histories keep their changes, unless an operator says otherwise. A nightly backup may
+/// then fail once without leaving a gap.
+pub const HISTORY_WINDOW: Duration = Duration::from_secs(48 * 3_600);
+/// The window of histories whose cluster map names none. A longer one could fill disks that were sized for this.
+pub const HISTORY_WINDOW_UNNAMED: Duration = Duration::from_secs(24 * 3_600);
 /// The shortest window. Each quarter of it changes the cluster map three times.
 pub const HISTORY_WINDOW_MIN: Duration = Duration::from_secs(3_600);
 /// The longest window, as for DynamoDB's point-in-time recovery.

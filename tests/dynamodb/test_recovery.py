@@ -160,7 +160,7 @@ def test_the_period_is_never_longer_than_the_window_of_the_cluster(start):
         with refused(INVALID, "quoral history keep 7d"):
             set_recovery(table, RecoveryPeriodInDays=7)
         assert recovery(table) == {"PointInTimeRecoveryStatus": "DISABLED"}
-        assert set_recovery(table)["RecoveryPeriodInDays"] == 1
+        assert set_recovery(table)["RecoveryPeriodInDays"] == 2
         cluster.quoral("history", "keep", "10d")
         assert recovery(table)["RecoveryPeriodInDays"] == 10
         assert set_recovery(table, RecoveryPeriodInDays=7)["RecoveryPeriodInDays"] == 7

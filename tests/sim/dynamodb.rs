@@ -1,6 +1,6 @@
 //! DynamoDB tables that change while a node is cut off.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
@@ -151,6 +151,109 @@ fn a_table_is_deleted_although_full_disks_keep_its_stream_from_being_enabled() {
     let stream = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
     done(cluster, "UpdateTable", json!({ "StreamSpecification": stream }));
     done(cluster, "DeleteTable", json!({}));
+}
+
+/// Returns a cluster whose table has a stream with one shard, and an iterator at its beginning.
+fn with_stream() -> (Cluster, Value) {
+    let mut cluster = with_table();
+    done(&mut cluster, "DeleteTable", json!({}));
+    let mut table = table_definition();
+    table["BillingMode"] = "PROVISIONED".into();
+    table["ProvisionedThroughput"] = json!({ "ReadCapacityUnits": 1, "WriteCapacityUnits": 1 });
+    table["StreamSpecification"] = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
+    let arn = done(&mut cluster, "CreateTable", table)["TableDescription"]["LatestStreamArn"].take();
+    let described = done(&mut cluster, "DescribeStream", json!({ "StreamArn": arn }));
+    let shard = &described["StreamDescription"]["Shards"][0]["ShardId"];
+    let start = json!({ "StreamArn": arn, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
+    let iterator = done(&mut cluster, "GetShardIterator", start);
+    (cluster, iterator)
+}
+
+/// Returns the number of records, and how the stream ends: as `closed`, as `open`, or with the type of an error.
+fn read_stream(cluster: &mut Cluster, mut iterator: Value) -> (usize, String) {
+    let mut records = 0;
+    for _ in 0..5 {
+        let (_, page) = call(cluster, 0, "GetRecords", iterator.clone());
+        if let Some((_, error)) = page["__type"].as_str().and_then(|name| name.split_once('#')) {
+            return (records, error.into());
+        }
+        records += page["Records"].as_array().expect("a list").len();
+        let Some(next) = page.get("NextShardIterator") else { return (records, "closed".into()) };
+        iterator["ShardIterator"] = next.clone();
+    }
+    (records, "open".into())
+}
+
+fn keeps_a_table(cluster: &Cluster) -> bool {
+    cluster.newest_map().keyspaces.iter().any(|keyspace| keyspace.is_kept())
+}
+
+#[test]
+fn the_stream_of_a_table_that_is_deleted_under_load_has_each_acknowledged_write() {
+    apart!();
+    let (mut cluster, iterator) = with_stream();
+    let acknowledged = Rc::new(Cell::new(0));
+    for writer in 0..6 {
+        let node = cluster.hosts[writer % 3].name.clone();
+        let acknowledged = acknowledged.clone();
+        cluster.client(&format!("writer{writer}"), async move {
+            for number in 0.. {
+                let put =
+                    json!({ "TableName": TABLE, "Item": { "id": { "S": format!("{writer}-{number}") } } });
+                let Some((200, _)) = post(&node, "PutItem", &put.to_string()).await else { break };
+                acknowledged.set(acknowledged.get() + 1);
+            }
+        });
+    }
+    while acknowledged.get() < 10 {
+        assert!(!cluster.step());
+    }
+    done(&mut cluster, "DeleteTable", json!({}));
+    assert!(!keeps_a_table(&cluster));
+    // The last write of each writer has failed, but may have been applied.
+    let (records, end) = read_stream(&mut cluster, iterator);
+    assert!(records >= acknowledged.get() && end == "closed", "{records} of {acknowledged:?}, {end}");
+}
+
+/// The stream has the put of an item. Its delete fits into the reserve of the full disks, but no page does.
+fn end_stream_on_full_disks(has_recovery: bool, operation: &'static str, body: Value) -> (Cluster, Value) {
+    let (mut cluster, iterator) = with_stream();
+    let recovery = json!({ "PointInTimeRecoveryEnabled": has_recovery });
+    done(&mut cluster, "UpdateContinuousBackups", json!({ "PointInTimeRecoverySpecification": recovery }));
+    done(&mut cluster, "PutItem", json!({ "Item": key() }));
+    assert_eq!(read_stream(&mut cluster, iterator.clone()), (1, "open".into()));
+    (0..3).for_each(|node| fill(&cluster, node));
+    done(&mut cluster, "DeleteItem", json!({ "Key": key() }));
+    done(&mut cluster, operation, body);
+    (cluster, iterator)
+}
+
+#[test]
+fn a_stream_that_ends_on_full_disks_reports_its_gap_after_its_last_record() {
+    apart!();
+    let disable = || json!({ "StreamSpecification": { "StreamEnabled": false } });
+    for (has_recovery, operation, body) in [
+        (false, "DeleteTable", json!({})),
+        (false, "UpdateTable", disable()),
+        (true, "UpdateTable", disable()),
+    ] {
+        let (mut cluster, iterator) = end_stream_on_full_disks(has_recovery, operation, body);
+        assert!(!keeps_a_table(&cluster), "the disks get no room");
+        assert_eq!(
+            read_stream(&mut cluster, iterator),
+            (1, "TrimmedDataAccessException".into()),
+            "{operation}"
+        );
+    }
+}
+
+#[test]
+fn the_stream_of_a_kept_table_closes_only_after_its_last_record() {
+    apart!();
+    let (mut cluster, iterator) = end_stream_on_full_disks(true, "DeleteTable", json!({}));
+    assert_eq!(read_stream(&mut cluster, iterator.clone()), (1, "open".into()));
+    cluster.heal();
+    assert_eq!(read_stream(&mut cluster, iterator), (2, "closed".into()));
 }
 
 #[test]

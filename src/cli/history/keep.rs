@@ -14,7 +14,7 @@ use crate::types::limits::HISTORY_WINDOW_MIN;
 use crate::types::time::millis;
 use crate::types::units::{self, TIMES};
 
-/// Set for how long the changes of all keyspaces are kept; at first it is 24h.
+/// Set for how long the changes of all keyspaces are kept; at first it is 2d.
 #[derive(Debug, Args)]
 pub struct KeepArgs {
     /// From 1h to 35d.

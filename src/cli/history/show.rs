@@ -28,7 +28,9 @@ use crate::cli::request::{arg_bytes, not_found};
 use crate::cli::signals::Signals;
 use crate::cli::stdout::{self, LAST_LINES_WITHIN, Stdout};
 use crate::proto::seek_history_request::Start;
-use crate::proto::{HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest, StatusRequest};
+use crate::proto::{
+    HistoryInfo, HistoryPosition, HistoryShards, ReadHistoryRequest, ReadHistoryResponse, StatusRequest,
+};
 use crate::text::date::{MOMENTS, check_past};
 use crate::text::number_keys::NumberKeys;
 use crate::types::key::check_partition_key;
@@ -146,6 +148,30 @@ struct Plan {
     undrained: Option<CliError>,
 }
 
+impl Plan {
+    async fn present_ends(&self, client: &Client) -> Result<Vec<HistoryPosition>, CliError> {
+        let chosen = HistoryShards { log: self.history.log, key: self.key.clone(), ..Default::default() };
+        Ok(shards::seek(client, chosen, Some(Start::End(true))).await?.positions)
+    }
+}
+
+/// A gap at the end of one shard must not hide the changes of the others. A read up to the end does not meet that
+/// gap, but still fails if its position is no longer kept.
+async fn read_before_gap(
+    client: &Client,
+    plan: &Plan,
+    request: ReadHistoryRequest,
+) -> Result<ReadHistoryResponse, CliError> {
+    match shards::read(client, request.clone()).await {
+        Err(error) if error.exit == Exit::Gap && request.until.is_none() => {
+            let shard = request.from.unwrap_or_default().shard;
+            let until = plan.present_ends(client).await?.into_iter().find(|end| end.shard == shard);
+            shards::read(client, ReadHistoryRequest { until, ..request }).await
+        }
+        answer => answer,
+    }
+}
+
 impl ShowArgs {
     /// A signal is the usual end of `--follow`, and otherwise an error.
     pub async fn run(self, global: &Global) -> CliResult {
@@ -189,7 +215,7 @@ impl ShowArgs {
         let lines = Lines { keys: KeyFormat::new(numbers), is_json: global.json() };
         let client = if self.follow { client.knowing_all_nodes().await? } else { client };
         if self.print(&client, &plan, &lines, stdout).await? {
-            return self.finish(plan);
+            return self.finish(&client, plan).await;
         }
         Ok(())
     }
@@ -318,7 +344,7 @@ impl ShowArgs {
                 limit: u32::try_from(left).unwrap_or(0),
                 timeout_ms: 0,
             };
-            shards::read(client, request).await.map(|answer| (index, answer))
+            read_before_gap(client, plan, request).await.map(|answer| (index, answer))
         };
         for (index, answer) in try_join_all(merge.hungry().into_iter().map(read)).await? {
             merge.add(index, answer);
@@ -327,17 +353,20 @@ impl ShowArgs {
     }
 
     /// Says what the printed changes lack.
-    fn finish(&self, Plan { history, undrained, .. }: Plan) -> Result<(), CliError> {
+    async fn finish(&self, client: &Client, plan: Plan) -> Result<(), CliError> {
+        if !self.follow
+            && let Some(error) = plan.undrained
+        {
+            return Err(CliError { message: format!("the newest changes may be missing: {error}"), ..error });
+        }
         // A consumer would otherwise take this for a quiet keyspace, for ever.
-        if self.follow || history.state == "closed" {
+        if self.follow || plan.history.state == "closed" {
+            // A read beyond the last change fails if the history has ended with a gap.
+            let from = plan.present_ends(client).await?.pop();
+            shards::read(client, ReadHistoryRequest { from, ..Default::default() }).await?;
             let ended = "the history ends here, because it was switched off or its keyspace was dropped";
             return Err(CliError::new(Exit::Gap, ended));
         }
-        match undrained {
-            None => Ok(()),
-            Some(error) => {
-                Err(CliError { message: format!("the newest changes may be missing: {error}"), ..error })
-            }
-        }
+        Ok(())
     }
 }

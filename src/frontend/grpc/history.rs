@@ -9,7 +9,7 @@ use super::call::split;
 use super::cluster::change_status;
 use super::convert;
 use crate::api::HistoryHandler;
-use crate::api::history::{Discard, FoundLog, HistoryRead, Start};
+use crate::api::history::{Discard, FoundLog, HistoryPage, HistoryRead, Start};
 use crate::api::valid::{self, Valid};
 use crate::frontend::admission::hold;
 use crate::proto::seek_history_request::Start as ToldStart;
@@ -118,7 +118,8 @@ impl<H: HistoryHandler> Histories for HistoryService<H> {
         let from = message.from.unwrap_or_default();
         let request = read_request(message, call.time).map_err(convert::invalid)?;
         let (log, shard) = (request.log, request.shard);
-        let page = self.0.read_history(&call.caller, request).await.map_err(|f| convert::status(&f))?;
+        let page = self.0.read_history(&call.caller, request).await.and_then(HistoryPage::reporting_gap);
+        let page = page.map_err(|f| convert::status(&f))?;
         let found =
             self.0.find_history(&call.caller, "", Some(log)).await.map_err(|f| convert::status(&f))?;
         check_origin("from", from, found.log.created).map_err(convert::invalid)?;

@@ -4,7 +4,7 @@
 //! - [`reports`] brings keys to the filer of their shard, by [`orders`] if that is on this node.
 //! - [`filers`] runs the filers, which read and trim [`outboxes`].
 //! - [`volumes`] adds and drops the volumes, and [`enabling`] switches a history on for existing data.
-//! - [`erasing`] deletes the pages of discarded logs.
+//! - [`erasing`] deletes the pages of discarded logs, and [`last_drains`] closes the logs of dropped keyspaces.
 //! - [`reading`] serves readers, with a [`page_cache`], and a [`drain`] waits until all committed changes are in pages.
 //! - [`change_ends`] finds the last changes of shards, for the readers of quiet and closed ones.
 //! - [`lingering`] finds the outboxes whose reports were lost, and measures the lag.
@@ -18,6 +18,7 @@ pub mod drain;
 pub mod enabling;
 pub mod erasing;
 pub mod filers;
+pub mod last_drains;
 pub mod lingering;
 pub mod memory;
 pub mod orders;
@@ -86,6 +87,7 @@ impl History {
         tasks.spawn("history lingering", self.clone().find_lingering());
         tasks.spawn("history volumes", self.clone().rotate_volumes(admitted.clone()));
         tasks.spawn("history enabling", self.clone().enable_logs(admitted.clone()));
+        tasks.spawn("history last drains", self.clone().run_last_drains());
         tasks.spawn("history erasing", self.clone().erase_logs());
         tasks.spawn("history clock steps", self.clone().note_clock_steps(admitted.clone()));
         tasks.spawn("history restores", self.clone().run_restores());

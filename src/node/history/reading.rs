@@ -125,7 +125,13 @@ impl History {
         let dropped = map.modes.histories.dropped_ends_of(id, log, shard);
         let from = resume(from, dropped.changes, LogPosition::start_of(start));
         let request = &HistoryRead { from, ..request.clone() };
-        let page = HistoryPage { changes: Vec::new(), next: from, is_at_end: false, is_closed: false };
+        let page = HistoryPage {
+            changes: Vec::new(),
+            next: from,
+            is_at_end: false,
+            is_closed: false,
+            has_gap: false,
+        };
         let mut answer = Answer { request, page, bytes: 0, passed_pages: 0, passed_bytes: 0 };
         if !answer.has_reached_until() {
             self.check_volume(request, log, start, deadline).await?;
@@ -142,7 +148,11 @@ impl History {
                     if !has_moved && from != LogPosition::start_of(start) {
                         self.check_end(id, shard, from, deadline).await?;
                     }
-                    return Ok(HistoryPage { is_at_end: true, is_closed: log.has_ended(), ..answer.page });
+                    let page = HistoryPage { is_at_end: true, ..answer.page };
+                    if log.dropped().is_some() {
+                        return Ok(Box::pin(self.end_after_drop(request, page)).await);
+                    }
+                    return Ok(HistoryPage { is_closed: log.is_closed(), has_gap: log.has_gap, ..page });
                 }
                 // The next call meets the failure again, if it lasts.
                 Err(_) if has_moved => return Ok(answer.page),
@@ -150,6 +160,20 @@ impl History {
             }
         }
         Ok(HistoryPage { is_at_end: true, is_closed: true, ..answer.page })
+    }
+
+    /// The log of a dropped keyspace may still have changes to file. So a shard is closed only if a drain finds
+    /// nothing behind `page`. If the drain fails, the reader must ask again.
+    async fn end_after_drop(self: &Arc<Self>, request: &HistoryRead, page: HistoryPage) -> HistoryPage {
+        let deadline = self.coordinator.clock.mono() + request.timeout / 2;
+        let Ok(ends) = self.drain(request.log, Some(request.shard), deadline).await else { return page };
+        if ends != [page.next] {
+            return HistoryPage { is_at_end: false, ..page };
+        }
+        // The drain has filed nothing if the log was closed meanwhile.
+        let map = self.consensus.maps.current();
+        let log = map.modes.histories.logs.get(&request.log);
+        HistoryPage { is_closed: true, has_gap: log.is_none_or(|log| log.is_closed() && log.has_gap), ..page }
     }
 
     /// Gets pages into the cache, unless the first is there. A quiet shard has tiny pages, so one round trip for each would be slow.

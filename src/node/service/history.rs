@@ -1,6 +1,7 @@
 //! Checks the rights of the readers of histories, tells operators the state of all logs, and drains a log before it closes.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::clients::{NodeService, serve};
@@ -75,22 +76,36 @@ impl NodeService {
         }
     }
 
-    /// If the change would end a log, this files what is left of it. A failure does not stop the change, which may be meant to
-    /// relieve a full disk.
-    pub(super) async fn drain_before(&self, change: &KeyspaceChange) {
+    /// If the change would end a log, this files what is left of it. Returns whether it has done so. A failure does not
+    /// stop the change, which may be meant to relieve a full disk.
+    pub(super) async fn drain_before(&self, change: &KeyspaceChange) -> bool {
         let map = self.maps.current();
-        let (KeyspaceChange::Update(name, _) | KeyspaceChange::Drop(name)) = change else { return };
-        let Some(keyspace) = map.keyspace(name).map(|known| known.id) else { return };
-        let Some((log, _)) = map.modes.histories.open_log(keyspace) else { return };
-        let closes = match Edit::new(change.clone(), None).next(&map) {
-            Ok(Next::Propose(next, _)) => next.modes.histories.logs.get(&log).is_none_or(Log::has_ended),
-            Ok(Next::Done(..)) | Err(_) => false,
+        let (KeyspaceChange::Update(name, _) | KeyspaceChange::Drop(name)) = change else { return false };
+        let Some(keyspace) = map.keyspace(name).map(|known| known.id) else { return false };
+        let Some((log, _)) = map.modes.histories.open_log(keyspace) else { return false };
+        let Ok(Next::Propose(next, _)) = Edit::new(change.clone(), None).undrained().next(&map) else {
+            return false;
         };
-        let deadline = self.coordinator.clock.mono() + LAST_DRAIN_WITHIN;
-        if closes && let Err(failure) = Box::pin(self.history.drain(log, None, deadline)).await {
-            let problem = failure.problem();
-            tracing::warn!(keyspace = %name, problem, "the history ends, and may lack its last changes");
+        if next.modes.histories.logs.get(&log).is_some_and(|log| !log.has_ended() || log.awaits_drain()) {
+            return false;
         }
+        let deadline = self.coordinator.clock.mono() + LAST_DRAIN_WITHIN;
+        let drained = Box::pin(self.history.drain(log, None, deadline)).await;
+        if let Err(failure) = &drained {
+            let problem = failure.problem();
+            tracing::warn!(keyspace = %name, problem, "the history ends before its last changes are filed");
+        }
+        drained.is_ok()
+    }
+
+    /// Waits a moment for the drain that follows a drop, so that the caller usually finds the log closed.
+    pub(super) async fn await_last_drain(&self, change: &KeyspaceChange) {
+        let KeyspaceChange::Drop(name) = change else { return };
+        let is_drained = |map: &Arc<ClusterMap>| {
+            map.modes.histories.newest_log_named(name).is_none_or(|(_, log)| !log.awaits_drain())
+        };
+        let mut maps = self.maps.watch();
+        let _ = tokio::time::timeout(LAST_DRAIN_WITHIN, maps.wait_for(is_drained)).await;
     }
 }
 

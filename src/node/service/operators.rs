@@ -484,9 +484,12 @@ impl ClusterHandler for NodeService {
                 }
                 Ok(Next::Propose(..)) | Err(_) => {}
             }
-            self.drain_before(&change).await;
+            if !self.drain_before(&change).await {
+                edit = edit.undrained();
+            }
             let edit = edit.at(self.coordinator.clock.wall_range().latest);
             let changed = self.maps.change_keyspaces(links, edit).await;
+            self.await_last_drain(&change).await;
             changed.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
                     ChangeKeyspaceError::Invalid(invalid)

@@ -51,7 +51,7 @@ pub fn start(library: &str, variables: &[&str]) -> Cluster {
     cluster
 }
 
-/// Each jump of two days passes the window. After the first the volume is sealed, and after the next it is dropped.
+/// Each jump of three days passes the window. After the first the volume is sealed, and after the next it is dropped.
 fn pass_the_window(cluster: &Cluster, path: &str) {
     let mut polls = 0;
     eventually(READY_WITHIN, || {
@@ -60,7 +60,7 @@ fn pass_the_window(cluster: &Cluster, path: &str) {
             return Ok(());
         }
         // A jump ends all that is in progress, so the node needs time between two.
-        set_clocks(cluster, 2 * (1 + polls / 40));
+        set_clocks(cluster, 3 * (1 + polls / 40));
         polls += 1;
         Err(text)
     });

@@ -81,7 +81,7 @@ fn a_deleted_table_comes_back_with_items_that_are_older_than_the_window_until_th
             if is_done(status, &text) {
                 return Ok(());
             }
-            set_clocks(&cluster, 2 * (1 + polls / 40));
+            set_clocks(&cluster, 3 * (1 + polls / 40));
             polls += 1;
             Err(text)
         });

@@ -99,3 +99,31 @@ fn a_loop_of_gets_brings_each_change_once() {
     let start = history_cursor::start_of(history_cursor::read(cursor).expect("a cursor").log);
     assert_eq!(page(&format!("cursor={start}&key=k0"))["changes"].as_array().map(Vec::len), Some(2));
 }
+
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_history_that_ends_undrained_gives_all_its_changes_and_then_reports_the_gap() {
+    let mut cluster = started(3, "");
+    quoral(&cluster, 0, "keyspace create shop --conflicts cas --history --n 1");
+    for number in 0..9 {
+        quoral(&cluster, 0, &format!("put --keyspace shop k{number} v"));
+    }
+    let first = get(&cluster.nodes[0], "/v1/shop:history?limit=1").is(200).json();
+    // The others can't know which changes of its keys this node has left unfiled.
+    cluster.nodes[2].kill();
+    quoral(&cluster, 0, "keyspace update shop --no-history --timeout 30s");
+
+    for command in ["history show shop", "history show shop --follow"] {
+        let said = quoral(&cluster, 8, command);
+        assert!(said.contains("may lack its last changes") && said.matches("\tput\t").count() == 9, "{said}");
+    }
+    let after = |page: &Value| {
+        get(
+            &cluster.nodes[0],
+            &format!("/v1/shop:history?cursor={}", page["cursor"].as_str().expect("a cursor")),
+        )
+    };
+    let rest = after(&first).is(200).json();
+    assert_eq!((rest["changes"].as_array().map(Vec::len), &rest["closed"]), (Some(8), &json!(false)));
+    after(&rest).is(410);
+}

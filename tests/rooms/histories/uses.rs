@@ -22,7 +22,9 @@ use quoral::types::log_position::{LogPosition, PageId, Shard, VolumeNumber};
 use quoral::types::policy::{Conflicts, Keyspace};
 use quoral::version::hlc::Stamp;
 
-use super::{NOW, at_now, attempt, changed, cluster, create, keyspace, log, refusal, update, wanted};
+use super::{
+    NOW, accepted, at_now, attempt, changed, cluster, create, keyspace, log, refusal, update, wanted,
+};
 use crate::canaries::keep_out;
 use crate::dynamodb::seeded;
 use crate::dynamodb::tables::table;
@@ -32,7 +34,7 @@ fn begin(view: StreamView, begins: Vec<LogPosition>) -> HistoryUpdate {
 }
 
 fn end(ends: Vec<LogPosition>) -> HistoryUpdate {
-    HistoryUpdate { stream: Some(StreamUpdate::End { ends }), ..at_now() }
+    HistoryUpdate { stream: Some(StreamUpdate::End { ends, has_gap: false }), ..at_now() }
 }
 
 fn recovery(days: Option<u8>) -> HistoryUpdate {
@@ -103,7 +105,51 @@ fn bad_input_is_refused_with_its_reason() {
         assert!(refusal.contains("must be from 1h to 35d"), "{refusal}");
     }
     assert!(old.with_history_window(Duration::from_hours(2)).is_err());
-    assert_eq!(map.with_history_window(Duration::from_hours(24)), Ok(None));
+}
+
+#[test]
+fn new_histories_keep_two_days_and_no_chosen_or_running_window_changes() {
+    let _guard = keep_out();
+    let day = Duration::from_hours(24);
+    let with_log = |map: &ClusterMap, name| changed(map, create(name, Some(wanted(true))));
+    let mut first = with_log(&cluster(3), "a");
+    assert_eq!(first.modes.histories.window(), 2 * day);
+    assert_eq!(first.with_history_window(2 * day), Ok(None));
+
+    let chosen = cluster(3).with_history_window(day).expect("allowed").expect("a change");
+    assert_eq!(with_log(&chosen, "a").modes.histories.window(), day);
+    // Release 0.5.0 has named no window in its maps.
+    Arc::make_mut(&mut first.modes).histories.window_ms = None;
+    assert_eq!(with_log(&first, "b").modes.histories.window(), day);
+}
+
+#[test]
+fn a_log_that_ends_undrained_has_a_gap_unless_a_drain_after_the_drop_succeeds() {
+    let _guard = keep_out();
+    let undrained = |map: &ClusterMap, change| match Edit::new(change, None).undrained().next(map) {
+        Ok(Next::Propose(next, _)) => accepted(map, next),
+        other => panic!("{other:?}"),
+    };
+    let state = |map: &ClusterMap| (log(map, "t").is_closed(), log(map, "t").has_gap);
+    let drop = || KeyspaceChange::Drop("t".into());
+    let history = changed(&cluster(3), create_table("t", wanted(true)));
+    assert_eq!(state(&undrained(&history, update("t", wanted(false)))), (true, true));
+    assert_eq!(state(&undrained(&history, update("t", recovery(None)))), (false, false));
+    assert_eq!(state(&undrained(&history, drop())), (false, false), "its readers can still drain it");
+
+    let stream = changed(&cluster(3), create_table("t", begin(StreamView::KeysOnly, Vec::new())));
+    let dropped = undrained(&stream, drop());
+    assert!(log(&dropped, "t").awaits_drain());
+    let (id, _) = dropped.modes.histories.newest_log_named("t").expect("a log");
+    for is_drained in [true, false] {
+        let next = dropped.after_last_drain(id, is_drained).expect("allowed").expect("a change");
+        let next = accepted(&dropped, next);
+        assert_eq!(state(&next), (true, !is_drained));
+        assert!(!next.keyspaces.iter().any(Keyspace::is_kept));
+        assert_eq!(next.after_last_drain(id, true), Ok(None));
+    }
+    let older = ClusterMap { level: ReleaseLevel(15), ..stream };
+    assert_eq!(state(&undrained(&older, drop())), (true, false), "a node of level 15 knows no gaps");
 }
 
 #[test]
@@ -126,7 +172,7 @@ fn a_stream_comes_and_goes_while_recovery_keeps_the_log_and_the_last_use_closes_
     assert_eq!(log(&map, "t").state, LogState::Closed { last_volume: VolumeNumber(1) });
     let streams = &log(&map, "t").streams;
     let ends = Vec::from_iter(streams.iter().map(|stream| stream.ended.clone()));
-    assert_eq!(ends, [Some(StreamEnd { ends: positions(5) }), Some(StreamEnd::default())]);
+    assert_eq!(ends, [Some(StreamEnd { ends: positions(5), has_gap: false }), Some(StreamEnd::default())]);
     assert!(streams[0].created < streams[1].created, "labels differ although the clock stands still");
     assert_eq!(map.modes.histories.logs.len(), 1);
 }

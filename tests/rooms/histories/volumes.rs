@@ -324,7 +324,7 @@ fn a_shorter_window_counts_from_the_last_change_and_a_wrong_clock_shortens_no_us
     const FIRST: VolumeNumber = VolumeNumber(1);
     let map = with_log(3);
     let year = 9_000 * HOUR;
-    assert_eq!(rotation::age_at_seal(&map.modes.histories, FIRST, 6 * HOUR, year), Duration::ZERO);
+    assert_eq!(rotation::age_at_seal(&map.modes.histories, FIRST, 12 * HOUR, year), Duration::ZERO);
 
     let short = map.with_history_window(HOUR).expect("allowed").expect("a change");
     let added = short.after_upkeep(&Upkeep::Add(NOW), 3 * HOUR).expect("allowed");

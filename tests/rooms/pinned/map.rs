@@ -62,7 +62,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         view,
         key: KeySchema { partition: KeyAttribute { name: "k".into(), kind: ScalarType::Binary }, sort: None },
         begins,
-        ended: ends.map(|ends| StreamEnd { ends }),
+        ended: ends.map(|ends| StreamEnd { ends, has_gap: false }),
     };
     let closed = Log {
         keyspace: KeyspaceId(9),
@@ -74,6 +74,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         is_wanted: false,
         recovery: None,
         fate: None,
+        has_gap: false,
         streams: vec![stream(11, StreamView::KeysOnly, Vec::new(), Some(Vec::new()))],
     };
     let enabling = Log {
@@ -86,6 +87,7 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
         is_wanted: true,
         recovery: None,
         fate: None,
+        has_gap: false,
         streams: vec![
             stream(21, StreamView::NewImage, position(1, 5, 6), Some(position(2, 300, 7))),
             stream(22, StreamView::OldImage, position(2, 301, 8), None),
@@ -182,6 +184,26 @@ fn a_kept_keyspace_and_a_discarded_log_have_these_bytes() {
     let wish = Discard { keyspace: "a".into(), only_ended: false, ends_restores: false };
     let discarded = map.with_discard(&wish, WallMs(9)).expect("allowed").expect("a change");
     assert_section(&discarded, 13, &[&[1, 2, 2]]);
+}
+
+#[test]
+fn the_gaps_of_a_log_and_of_a_stream_have_these_bytes_and_need_level_16() {
+    let _guard = keep_out();
+    let mut map = ClusterMap { level: ReleaseLevel(16), ..map_with_log() };
+    let log = Arc::make_mut(&mut map.modes).histories.logs.get_mut(&LogId(2)).expect("a log");
+    log.state = LogState::Closed { last_volume: VolumeNumber(2) };
+    log.is_wanted = false;
+    log.has_gap = true;
+    log.streams.push(Stream {
+        created: WallMs(1),
+        view: StreamView::KeysOnly,
+        key: KeySchema { partition: KeyAttribute { name: "k".into(), kind: ScalarType::Binary }, sort: None },
+        begins: Vec::new(),
+        ended: Some(StreamEnd { ends: position(1, 5, 6), has_gap: true }),
+    });
+    // There are two gaps: that of the log 2, and that of its first stream.
+    assert_section(&map, 24, &[&[2], &[2, 0], &[2, 1, 0]]);
+    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(15), ..map }.encode()).is_err());
 }
 
 #[test]

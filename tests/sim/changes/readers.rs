@@ -306,7 +306,8 @@ fn full_disks_show_as_lag_and_a_switch_off_throws_the_outboxes_away() {
     scene.switch_off();
     scene.wait_until_no_outbox();
     scene.stage.wait_out(|stage| (!lags(stage).is_empty()).then(|| "the lag stays".into())).unwrap();
-    assert!(reader.values(&mut scene.stage, None).is_empty());
+    let gap = reader.read(&mut scene.stage, reader.start).expect_err("the change was never filed");
+    assert!(gap.code() == Code::OutOfRange && gap.message().contains("may lack its last changes"), "{gap}");
 }
 
 #[test]

@@ -183,6 +183,8 @@ impl KnownStream {
             most,
             timeout: TIMEOUT_DEFAULT,
         };
-        Ok(call.node.read_history(&call.caller, request.validate()?).await?)
+        let mut page = call.node.read_history(&call.caller, request.validate()?).await?;
+        page.has_gap |= page.is_closed && self.stream.ended.as_ref().is_some_and(|end| end.has_gap);
+        Ok(page)
     }
 }

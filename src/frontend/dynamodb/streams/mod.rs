@@ -9,6 +9,7 @@
 //! 5. After a node has read changes, it asks a majority whether the stream is still open. The log may go on behind its end. So no write
 //!    that begins after the stream was disabled has a record. One that runs at that time may have a record behind the end.
 //! 6. A position is trimmed only if a record behind it is dropped. A consumer of a quiet shard has no newer sequence number to save.
+//! 7. A stream that has ended with a gap (`src/ring/endings.rs`) answers as trimmed after the last record of each shard.
 
 pub mod describe;
 pub mod iterator;

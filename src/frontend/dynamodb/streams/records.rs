@@ -53,7 +53,7 @@ impl GetRecords {
         let known = Arc::new(KnownStream::of(&call, &iterator.stream).await?);
         let deadline = Instant::now() + SKIP_FOR;
         loop {
-            let page = known.read(&call, shard, iterator.position, limit).await?;
+            let page = known.read(&call, shard, iterator.position, limit).await?.reporting_gap()?;
             let HistoryPage { next, is_at_end, is_closed, .. } = page;
             iterator.position = next;
             let (known, region) = (known.clone(), call.region.clone());

@@ -47,7 +47,7 @@ async fn decide(
             }
             None => {
                 if before.open_stream().is_some() {
-                    uses::stream_ends(call, &before).await?;
+                    uses::stream_end(call, &before).await?;
                 }
                 KeyspaceChange::Drop(name.to_owned())
             }

@@ -38,16 +38,18 @@ async fn drain(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, Fail
     call.node.drain_history(&call.caller, id, None, TIMEOUT_DEFAULT).await
 }
 
-/// Where a stream ends now. That is behind all acknowledged writes, unless a disk is full: ending the stream may be the way out.
-pub async fn stream_ends(call: &Call, table: &KnownTable) -> Result<Vec<LogPosition>, ApiError> {
-    let ends = match (drain(call, table).await, table.map.modes.histories.open_log(table.id)) {
+/// Ends a stream behind all acknowledged writes. If a disk is full, it ends with a gap, because that may be the way out.
+pub async fn stream_end(call: &Call, table: &KnownTable) -> Result<StreamUpdate, ApiError> {
+    let drained = drain(call, table).await;
+    let has_gap = drained.is_err();
+    let ends = match (drained, table.map.modes.histories.open_log(table.id)) {
         (Err(Failure { cause: Cause::DiskFull(_), .. }), Some((id, log))) => {
             let seek = |shard| call.node.seek_history(&call.caller, id, shard, Start::End, TIMEOUT_DEFAULT);
             try_join_all(log.all_shards().map(seek)).await
         }
         (drained, _) => drained,
     };
-    ends.map_err(|failure| not_drained(table, failure))
+    Ok(StreamUpdate::End { ends: ends.map_err(|failure| not_drained(table, failure))?, has_gap })
 }
 
 fn not_drained(table: &KnownTable, failure: Failure) -> ApiError {
@@ -110,9 +112,7 @@ impl UseChange {
                 let begins = drain(call, table).await.map_err(|failure| not_drained(table, failure))?;
                 update.stream = Some(StreamUpdate::Begin { view, begins });
             }
-            UseChange::Stream(None) => {
-                update.stream = Some(StreamUpdate::End { ends: stream_ends(call, table).await? })
-            }
+            UseChange::Stream(None) => update.stream = Some(stream_end(call, table).await?),
             UseChange::RecoveryOn { days } => update.recovery = Some(Some(Recovery { days })),
             UseChange::RecoveryOff => update.recovery = Some(None),
         }

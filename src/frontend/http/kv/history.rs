@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::answer;
 use super::call::HttpCall;
 use super::json::Json;
-use crate::api::history::{FoundLog, HistoryRead, Start};
+use crate::api::history::{FoundLog, HistoryRead, Start, gap_at_end};
 use crate::frontend::admission::{Reads, hold};
 use crate::frontend::grpc::history::{only, seek_all};
 use crate::frontend::http::problem::Problem;
@@ -149,6 +149,7 @@ async fn gather(
     // A further shard needs this much time, or its read could fail an answer that has changes already.
     let needed = left() / 2;
     let mut all = Gathered { changes: Vec::new(), bytes: 0, cursor: from, is_at_end: true, is_closed: true };
+    let mut has_gap = false;
     for turn in 0..all.cursor.len() {
         let is_full = all.changes.len() >= wanted.most || all.bytes >= SCAN_PAGE_BYTES;
         if turn > 0 && (is_full || left() < needed) {
@@ -171,11 +172,19 @@ async fn gather(
         all.bytes += page.bytes();
         all.is_at_end &= page.is_at_end;
         all.is_closed &= page.is_closed;
+        has_gap |= page.has_gap;
         for (at, key, one) in page.changes {
             all.changes.push(change(position(found, shard, at), &key, one));
         }
     }
-    Ok(all)
+    if !has_gap {
+        return Ok(all);
+    }
+    // The reader gets the changes of all shards before the error.
+    if all.is_closed && all.changes.is_empty() {
+        return Err(gap_at_end());
+    }
+    Ok(Gathered { is_at_end: false, is_closed: false, ..all })
 }
 
 /// The fields are those of `quoral history show -o json`, but an empty sort key is left out, as in all rows.
