@@ -138,6 +138,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'quoral_keyspace_quota_bytes{job="quoral", keyspace="logs"}', values: 100 100 }
+      - { series: 'quoral_keyspace_quota_dead_bytes{job="quoral", keyspace="logs"}', values: 159 160 }
+    promql_expr_test:
+      - { eval_time: 0m, expr: *firing, exp_samples: [] }
+      - { eval_time: 1m, expr: *firing, exp_samples: [{ labels: '{alertname="QuoralQuotaDeadRows", job="quoral"}', value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'quoral_scrub_records_damaged{job="quoral"}', values: 2x20 }
       - { series: 'quoral_scrub_records_damaged{job="quoral-well"}', values: 2 0x19 }
     promql_expr_test:

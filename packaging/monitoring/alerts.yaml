@@ -127,6 +127,13 @@ groups:
           summary: "The keyspace {{ $labels.keyspace }} has reached its quota, so it refuses writes that add data."
           runbook: docs/trouble.md#a-quota-is-reached
 
+      - alert: QuoralQuotaDeadRows
+        expr: max by (namespace, job, keyspace) (quoral_keyspace_quota_dead_bytes / (2 * quoral_keyspace_quota_bytes)) >= 0.8
+        labels: { severity: warning }
+        annotations:
+          summary: "The dead rows of the keyspace {{ $labels.keyspace }} use {{ $value | humanizePercentage }} of their ceiling, at which new keys are refused."
+          runbook: docs/trouble.md#a-quota-is-reached
+
       - alert: QuoralRecordsDamaged
         expr: quoral_scrub_records_damaged > 0
         for: 15m

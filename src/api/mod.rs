@@ -45,7 +45,6 @@ pub use self::views::{
     ReplicaView, StatusView,
 };
 use crate::net::transport::BoxFuture;
-use crate::quorum::quota;
 use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
@@ -60,7 +59,7 @@ use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::{KeyspaceId, LinkId, LogId, MapVersion, NodeId};
 use crate::types::log_position::{LogPosition, Shard};
 use crate::types::policy::{Conflicts, Keyspace};
-use crate::types::sizes::KeyspaceSize;
+use crate::types::sizes::{KeyspaceSize, Size};
 use crate::types::time::WallMs;
 use crate::version::cas::version::Register;
 
@@ -449,7 +448,7 @@ pub trait ClusterHandler: Guarded {
     /// without the right `monitor` may see only their ids, states and addresses for clients.
     fn nodes(&self, map: &ClusterMap) -> Vec<NodeView>;
     /// What counts against the quota of a keyspace, by this node's last measurement.
-    fn quota_used(&self, keyspace: KeyspaceId) -> quota::Size;
+    fn quota_used(&self, keyspace: KeyspaceId) -> Size;
     /// Changes a user, its rights or its tokens.
     fn change_user(
         &self,

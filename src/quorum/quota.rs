@@ -14,6 +14,11 @@
 //!    which is shorter after writes and after an estimate.
 //! 4. A partition counts with the most that any replica has of it. So a replica that is down, behind or being refilled changes nothing.
 //!    An estimate counts only if no replica has a count. If no replica answers, the partition keeps its last size.
+//! 5. Dead rows don't count against the quota, because no user can delete them. They have a *ceiling* of their
+//!    own, from which on only keys that have a row already may be written. So the number of rows stops growing,
+//!    and each value can still be deleted.
+//! 6. A *removal*, which is a write that adds no data, never waits. But it may leave a dead row, so it is
+//!    unmeasured like any other write.
 //!
 //! Once a keyspace has reached its quota, each node therefore adds at most its allowance and one more write.
 //!
@@ -22,14 +27,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use crate::machine::Machine;
 use crate::types::ids::TreeId;
 use crate::types::limits::{
     QUOTA_ALLOWANCE_MIN, QUOTA_AWAITS_ESTIMATE, QUOTA_PARTS, QUOTA_PERIOD_BUSY, QUOTA_PERIOD_IDLE,
     QUOTA_REFUSES_FOR,
 };
+use crate::types::sizes::{Size, dead_ceiling};
 use crate::types::time::Mono;
 
 /// What the cluster map says. Both are in bytes.
@@ -50,6 +54,8 @@ impl Terms {
 pub enum Event {
     /// A write of so many bytes asks for admission. One that was told to wait asks again after each measurement.
     Write(u64),
+    /// A write that adds no data begins. Its dead row may take so many bytes.
+    Removal(u64),
     /// A write that was admitted has ended, whether or not it was stored.
     Ended(u64),
     /// Time has passed.
@@ -103,6 +109,11 @@ impl Quota {
         self.used.bytes >= self.terms.quota
     }
 
+    /// Rule 5: whether a key that has no row may be written.
+    pub fn takes_new_rows(&self) -> bool {
+        self.used.dead_bytes < dead_ceiling(self.terms.quota)
+    }
+
     /// Whether the measurement in progress may be tried again later, because no replica has an estimate yet.
     pub fn may_postpone(&self, now: Mono) -> bool {
         self.measuring.is_some_and(|(_, began)| now < began + QUOTA_AWAITS_ESTIMATE)
@@ -146,6 +157,10 @@ impl Machine for Quota {
                 is_outdated = verdict == Effect::Wait && self.is_full();
                 effects.push(verdict);
             }
+            Event::Removal(bytes) => {
+                self.admitted += bytes;
+                effects.push(Effect::Admit);
+            }
             Event::Ended(bytes) => self.ended += bytes,
             Event::Tick => {}
             Event::Measured(used) => {
@@ -165,14 +180,6 @@ impl Machine for Quota {
     }
 }
 
-/// The size of a keyspace, or of one replica of a tree. Of two replicas the greater one counts, so the order of the fields matters.
-#[derive(Debug, Clone, Copy, Default, Hash, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Size {
-    /// False if the size is an estimate: a replica has not read the rows yet, and has multiplied their number by a typical size.
-    pub is_counted: bool,
-    pub bytes: u64,
-}
-
 /// The bytes of a keyspace, by the trees that have them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Trees(BTreeMap<TreeId, Size>);
@@ -188,9 +195,18 @@ impl Trees {
         self.0.retain(|tree, _| !is_heard(*tree));
         for (tree, report) in reported {
             let best = self.0.entry(tree).or_insert(report);
-            *best = report.max(*best);
+            if report.is_counted == best.is_counted {
+                best.bytes = best.bytes.max(report.bytes);
+                best.dead_bytes = best.dead_bytes.max(report.dead_bytes);
+            } else if report.is_counted {
+                *best = report;
+            }
         }
-        let bytes = self.0.values().map(|tree| tree.bytes).fold(0, u64::saturating_add);
-        Size { is_counted: self.0.values().all(|tree| tree.is_counted), bytes }
+        let sum = |part: fn(&Size) -> u64| self.0.values().map(part).fold(0, u64::saturating_add);
+        Size {
+            is_counted: self.0.values().all(|tree| tree.is_counted),
+            bytes: sum(|tree| tree.bytes),
+            dead_bytes: sum(|tree| tree.dead_bytes),
+        }
     }
 }

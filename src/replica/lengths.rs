@@ -10,7 +10,7 @@ const WAYS: usize = 8;
 /// These take 8 MiB, and have room for a million keys.
 const SETS: usize = 1 << 17;
 /// The low bits of a place are a length, and the others are those of the key's hash. The greatest length stands for an unknown one.
-const UNKNOWN: u64 = (1 << 24) - 1;
+const UNKNOWN: u64 = (1 << 25) - 1;
 const FREE: u64 = 0;
 
 /// The hash of a storage key.

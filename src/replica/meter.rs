@@ -14,6 +14,8 @@
 //!    much, it is repeated.
 //! 5. The pages in a volume count for the keyspace whose history they belong to.
 //! 6. An index has no partitions, so its bytes are spread over the trees of its keyspace by their sizes.
+//! 7. Tombstones are counted apart. An expired value becomes one when it is shrunk (`src/tombstone/shrink.rs`), so
+//!    no count depends on the time.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +23,15 @@ use std::ops::RangeInclusive;
 
 use parking_lot::Mutex;
 
-use super::index;
 use super::lengths::{Lengths, Slot};
-use crate::quorum::quota::Size;
+use super::{index, stored};
 use crate::ring::layout::ClusterMap;
 use crate::storage::span::{Span, successor};
 use crate::storage::{Batch, Storage, Write, schema};
 use crate::types::ids::{KeyspaceId, LogId, PartitionId, TreeId};
 use crate::types::index::IndexId;
 use crate::types::log_position::log_of_page;
+use crate::types::sizes::{KeyspaceSize, Size};
 use crate::version::fingerprint::HashedChange;
 
 /// What a row and a seek cost of the budget for reading, beside their bytes.
@@ -47,12 +49,47 @@ enum Unit {
     Index(IndexId),
 }
 
-/// In a volume the bytes are kept apart by their logs. All others stand under `None`.
-type BytesByLog = BTreeMap<Option<LogId>, i64>;
+/// What the bytes of a unit are kept apart by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Live,
+    Dead,
+    /// The pages of one history in a volume.
+    Log(LogId),
+}
+
+type BytesByPart = BTreeMap<Part, i64>;
+
+/// What a record adds to a count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Weight {
+    /// They include the key, and are 0 where there is no record.
+    bytes: u64,
+    is_dead: bool,
+}
+
+impl Weight {
+    fn of(storage_key: &[u8], value: &[u8]) -> Weight {
+        Weight { bytes: (storage_key.len() + value.len()) as u64, is_dead: stored::is_tombstone(value) }
+    }
+
+    /// The cache of lengths has one number for each key, whose lowest bit marks a tombstone.
+    fn packed(self) -> u64 {
+        (self.bytes << 1) | u64::from(self.is_dead)
+    }
+
+    fn unpacked(length: u64) -> Weight {
+        Weight { bytes: length >> 1, is_dead: length & 1 == 1 }
+    }
+
+    fn part(self, log: Option<LogId>) -> Part {
+        log.map_or(if self.is_dead { Part::Dead } else { Part::Live }, Part::Log)
+    }
+}
 
 #[derive(Debug, Default)]
 struct Count {
-    bytes: BytesByLog,
+    bytes: BytesByPart,
     rows: i64,
     has_guess: bool,
     /// Whether most of it was guessed, and it was not read since.
@@ -66,12 +103,22 @@ impl Count {
         Count { has_guess: true, is_estimate: true, ..Count::default() }
     }
 
-    fn bytes_of(&self, log: Option<LogId>) -> u64 {
-        self.bytes.get(&log).map_or(0, |bytes| bytes.max(&0).unsigned_abs())
+    fn bytes_of(&self, part: Part) -> u64 {
+        self.bytes.get(&part).map_or(0, |bytes| bytes.max(&0).unsigned_abs())
     }
 
-    fn add(&mut self, log: Option<LogId>, bytes: i64) {
-        *self.bytes.entry(log).or_default() += bytes;
+    fn add(&mut self, part: Part, bytes: i64) {
+        *self.bytes.entry(part).or_default() += bytes;
+    }
+
+    /// Subtracts a row whose weight is unknown.
+    fn subtract_mean(&mut self, log: Option<LogId>) {
+        let rows = self.rows.max(1);
+        for (part, bytes) in &mut self.bytes {
+            if log.is_none_or(|log| *part == Part::Log(log)) {
+                *bytes -= (*bytes).max(0) / rows;
+            }
+        }
     }
 }
 
@@ -81,8 +128,8 @@ struct Reading {
     unit: Unit,
     is_volume: bool,
     rest: Span,
-    at_beginning: BytesByLog,
-    found: BytesByLog,
+    at_beginning: BytesByPart,
+    found: BytesByPart,
     rows: i64,
 }
 
@@ -94,13 +141,13 @@ impl Reading {
         let (from, to) = rest.bounds();
         let mut has_ended = true;
         let _ = storage.scan(from, to, false, &mut |key, value| {
-            let bytes = key.len() + value.len();
-            *self.found.entry(log_of(self.is_volume, key)).or_default() += bytes as i64;
+            let weight = Weight::of(key, value);
+            *self.found.entry(weight.part(log_of(self.is_volume, key))).or_default() += weight.bytes as i64;
             self.rows += 1;
             if matches!(self.unit, Unit::Tree(..)) {
-                lengths.push((Slot::of(key), bytes as u64));
+                lengths.push((Slot::of(key), weight.packed()));
             }
-            *budget = budget.saturating_sub(bytes as u64 + ROW_COST);
+            *budget = budget.saturating_sub(weight.bytes + ROW_COST);
             if *budget == 0 {
                 self.rest.from = successor(key);
                 has_ended = false;
@@ -115,7 +162,7 @@ fn log_of(is_volume: bool, storage_key: &[u8]) -> Option<LogId> {
     if is_volume { log_of_page(schema::split_record_key(storage_key)?.2.partition_key()) } else { None }
 }
 
-/// A record that is about to be written. Lengths include the key, and are 0 where there is no record.
+/// A record that is about to be written.
 #[derive(Debug)]
 pub struct Replacement<'a> {
     storage_key: &'a [u8],
@@ -123,8 +170,8 @@ pub struct Replacement<'a> {
     unit: Unit,
     log: Option<LogId>,
     /// `None` if it must be guessed.
-    old: Option<u64>,
-    new: u64,
+    old: Option<Weight>,
+    new: Weight,
 }
 
 #[derive(Debug, Default)]
@@ -200,18 +247,22 @@ impl Meter {
             let Some((partition, keyspace)) = schema::split_range(storage_key) else { continue };
             let Some(is_volume) = state.keyspaces.get(&keyspace) else { continue };
             let new = match writes.find(|write| write.key() == storage_key) {
-                Some(Write::Put(key, value)) => (key.len() + value.len()) as u64,
-                Some(Write::Delete(_)) | None => 0,
+                Some(Write::Put(key, value)) => Weight::of(key, value),
+                Some(Write::Delete(_)) | None => Weight::default(),
             };
             let slot = Slot::of(storage_key);
-            let old = if change.before.is_some() || may_be_blind { state.lengths.get(slot) } else { Some(0) };
+            let old = if change.before.is_some() || may_be_blind {
+                state.lengths.get(slot).map(Weight::unpacked)
+            } else {
+                Some(Weight::default())
+            };
             let (unit, log) = (Unit::Tree(keyspace, partition), log_of(*is_volume, storage_key));
             replacements.push(Replacement { storage_key, slot, unit, log, old, new });
         }
         drop(state);
         for Replacement { storage_key, old, .. } in replacements.iter_mut().filter(|of| of.old.is_none()) {
             if let Ok(found) = storage.get_cached(storage_key) {
-                *old = Some(found.map_or(0, |value| (storage_key.len() + value.len()) as u64));
+                *old = Some(found.map_or_else(Weight::default, |value| Weight::of(storage_key, &value)));
             }
         }
         replacements
@@ -228,11 +279,14 @@ impl Meter {
             return;
         }
         for &Replacement { slot, unit, log, old, new, .. } in replacements {
-            state.lengths.note_written(slot, new);
+            state.lengths.note_written(slot, new.packed());
             let count = state.counts.entry(unit).or_default();
-            let mean = || count.bytes_of(log) / count.rows.max(1).unsigned_abs();
-            count.add(log, new as i64 - old.unwrap_or_else(mean) as i64);
-            count.rows += i64::from(new > 0) - i64::from(old != Some(0));
+            match old {
+                Some(old) => count.add(old.part(log), -(old.bytes as i64)),
+                None => count.subtract_mean(log),
+            }
+            count.add(new.part(log), new.bytes as i64);
+            count.rows += i64::from(new.bytes > 0) - i64::from(old.is_none_or(|old| old.bytes > 0));
             count.has_guess |= old.is_none();
         }
     }
@@ -249,14 +303,15 @@ impl Meter {
                 && let Some(count) = self.0.lock().counts.get_mut(&Unit::Index(id))
             {
                 let bytes = write.key().len() as i64;
-                count.add(None, if matches!(write, Write::Put(..)) { bytes } else { -bytes });
+                count.add(Part::Live, if matches!(write, Write::Put(..)) { bytes } else { -bytes });
                 count.has_guess = true;
             }
         }
     }
 
     /// Rule 2. Call it under the lock of the Merkle trees, with the least and the most `rows` that this one may have.
-    pub fn align(&self, tree: TreeId, rows: RangeInclusive<i64>, typical_bytes: u64) {
+    /// `typical` has the bytes of one row, divided by the shares of live and dead rows.
+    pub fn align(&self, tree: TreeId, rows: RangeInclusive<i64>, typical: KeyspaceSize) {
         let unit = Unit::Tree(tree.keyspace, tree.partition);
         let mut state = self.0.lock();
         if *rows.end() == 0 {
@@ -268,7 +323,8 @@ impl Meter {
         // A write may have made the count of a tree whose older rows nobody knows yet.
         let is_unknown = count.read_in == 0 && *rows.end() == i64::MAX;
         count.is_estimate |= unseen > count.rows || is_unknown;
-        count.add(None, unseen * typical_bytes as i64);
+        count.add(Part::Live, unseen * typical.live_bytes as i64);
+        count.add(Part::Dead, unseen * typical.dead_bytes as i64);
         count.rows += unseen;
         count.has_guess |= unseen != 0 || is_unknown;
     }
@@ -317,28 +373,34 @@ impl Meter {
     pub fn usage(&self, map: &ClusterMap, keyspace: KeyspaceId) -> Option<Vec<(TreeId, Size)>> {
         let state = self.0.lock();
         state.aligned.get(&keyspace)?;
-        let of_rows: u64 = state.trees(keyspace).map(|(_, count)| count.bytes_of(None)).sum();
+        let of_rows: u64 = state.trees(keyspace).map(|(_, count)| count.bytes_of(Part::Live)).sum();
         let indexes = Vec::from_iter(
             map.modes.indexes_of(keyspace).filter_map(|(id, _)| state.counts.get(&Unit::Index(id))),
         );
         let are_indexes_counted = indexes.iter().all(|count| !count.is_estimate);
-        let of_indexes: u64 = indexes.iter().map(|count| count.bytes_of(None)).sum();
+        let of_indexes: u64 = indexes.iter().map(|count| count.bytes_of(Part::Live)).sum();
         let mut usage = Vec::new();
         for (tree, count) in state.trees(keyspace) {
-            let own = count.bytes_of(None);
+            let own = count.bytes_of(Part::Live);
             let share = u128::from(own) * u128::from(of_indexes) / u128::from(of_rows.max(1));
-            usage.push((
-                tree,
-                Size { is_counted: are_indexes_counted && !count.is_estimate, bytes: own + share as u64 },
-            ));
+            let mut size = Size {
+                is_counted: are_indexes_counted && !count.is_estimate,
+                bytes: own + share as u64,
+                dead_bytes: count.bytes_of(Part::Dead),
+            };
+            // An older release has no ceiling for dead rows, so the quota must hold them.
+            if !map.level.brings().dead_row_ceilings {
+                size.bytes += std::mem::take(&mut size.dead_bytes);
+            }
+            usage.push((tree, size));
         }
         let histories = &map.modes.histories;
         let logs = Vec::from_iter(histories.logs.iter().filter(|(_, log)| log.keyspace == keyspace));
         for (tree, count) in histories.volumes.values().flat_map(|volume| state.trees(volume.keyspace)) {
-            let bytes = logs.iter().map(|(id, _)| count.bytes_of(Some(**id))).sum();
-            usage.push((tree, Size { is_counted: !count.is_estimate, bytes }));
+            let bytes = logs.iter().map(|(id, _)| count.bytes_of(Part::Log(**id))).sum();
+            usage.push((tree, Size { is_counted: !count.is_estimate, bytes, dead_bytes: 0 }));
         }
-        usage.retain(|(_, tree)| tree.bytes > 0 || !tree.is_counted);
+        usage.retain(|(_, tree)| tree.bytes > 0 || tree.dead_bytes > 0 || !tree.is_counted);
         Some(usage)
     }
 }
@@ -383,7 +445,7 @@ impl State {
             is_volume,
             rest,
             at_beginning: count.bytes.clone(),
-            found: BytesByLog::new(),
+            found: BytesByPart::new(),
             rows: 0,
         })
     }
@@ -394,15 +456,16 @@ impl State {
         count.is_estimate = false;
         // A Merkle tree that is being rebuilt has not told all rows, and must not add them a second time later.
         count.rows = count.rows.max(reading.rows);
-        let logs: BTreeSet<Option<LogId>> = count.bytes.keys().chain(reading.found.keys()).copied().collect();
-        for log in logs {
+        let parts: BTreeSet<Part> = count.bytes.keys().chain(reading.found.keys()).copied().collect();
+        for part in parts {
             let [before, after, found] = [&reading.at_beginning, &count.bytes, &reading.found]
-                .map(|bytes| bytes.get(&log).copied().unwrap_or(0));
+                .map(|bytes| bytes.get(&part).copied().unwrap_or(0));
             let error = found - found.clamp(before.min(after), before.max(after));
-            count.add(log, error);
+            count.add(part, error);
             // Some of the writes meanwhile were read and some were not, so an error of their size may remain.
             let doubt = before.abs_diff(after);
-            count.has_guess |= doubt > 0 && (error != 0 || doubt > found.unsigned_abs() / PARTS_IN_DOUBT);
+            let whole: i64 = if reading.is_volume { found } else { reading.found.values().sum() };
+            count.has_guess |= doubt > 0 && (error != 0 || doubt > whole.unsigned_abs() / PARTS_IN_DOUBT);
         }
     }
 }

@@ -12,9 +12,16 @@ use crate::ring::modes::ModesUpdate;
 use crate::ring::release::ReleaseLevel;
 use crate::ring::samples;
 use crate::storage::memory::MemoryStorage;
+use crate::types::ids::NodeId;
 use crate::types::key::Key;
 use crate::types::policy::Conflicts;
 use crate::version::fingerprint::RecordFingerprint;
+use crate::version::hlc::Stamp;
+use crate::version::record::{LwwVersion, Payload, Record};
+
+fn live(live_bytes: u64) -> KeyspaceSize {
+    KeyspaceSize { live_bytes, ..KeyspaceSize::default() }
+}
 
 struct Replica {
     map: ClusterMap,
@@ -51,10 +58,14 @@ impl Replica {
 
     /// With `None` the row is purged.
     fn write(&mut self, key: &[u8], value: Option<usize>) {
+        self.store(key, value.map(|bytes| vec![0; bytes]));
+    }
+
+    fn store(&mut self, key: &[u8], value: Option<Vec<u8>>) {
         let before = self.rows.remove(key).map(|_| RecordFingerprint(0));
-        self.rows.extend(value.map(|bytes| (key.to_vec(), (key.len() + bytes) as u64)));
+        self.rows.extend(value.as_ref().map(|value| (key.to_vec(), (key.len() + value.len()) as u64)));
         let write = match value {
-            Some(bytes) => Write::Put(key.to_vec(), Bytes::from(vec![0; bytes])),
+            Some(value) => Write::Put(key.to_vec(), Bytes::from(value)),
             None => Write::Delete(key.to_vec()),
         };
         let batch = Batch { writes: vec![write] };
@@ -73,7 +84,7 @@ impl Replica {
             for partition in self.map.partitions.all() {
                 let is_in = |key: &&Vec<u8>| schema::split_range(key) == Some((partition, keyspace));
                 let rows = self.rows.keys().filter(is_in).count() as i64;
-                self.meter.align(TreeId { partition, keyspace }, rows..=rows, typical_bytes);
+                self.meter.align(TreeId { partition, keyspace }, rows..=rows, live(typical_bytes));
             }
         }
     }
@@ -107,6 +118,31 @@ fn each_write_counts_exactly_and_needs_no_reading() {
 }
 
 #[test]
+fn tombstones_count_apart_when_they_are_written_and_when_they_are_read() {
+    let mut replica = Replica::new();
+    replica.storage.set_busy_every(1);
+    let sizes = |replica: &Replica| {
+        let usage = replica.meter.usage(&replica.map, replica.id("a")).expect("aligned");
+        Vec::from_iter(usage.iter().map(|(_, tree)| (tree.bytes, tree.dead_bytes)))
+    };
+    let [deleted, kept] = [0, 2].map(|number| replica.row("a", number));
+    let payload = Payload::Tombstone;
+    let tombstone = LwwVersion { stamp: Stamp(1), node: NodeId(1), payload, expires_at: None, request: None };
+    replica.write(&kept, Some(100));
+    replica.write(&deleted, Some(5_000));
+    replica.store(&deleted, Some(stored::encode_unmarked(&deleted, &Record::Lww(tombstone))));
+    let [live, dead] = [replica.rows[&kept], replica.rows[&deleted]];
+    assert_eq!(sizes(&replica), [(live, dead)]);
+    replica.restart(77);
+    replica.meter.correct(&replica.storage, u64::MAX);
+    assert_eq!(sizes(&replica), [(live, dead)]);
+    replica.map.level = ReleaseLevel(15);
+    assert_eq!(sizes(&replica), [(live + dead, 0)]);
+    replica.write(&deleted, None);
+    assert_eq!(sizes(&replica), [(live, 0)]);
+}
+
+#[test]
 fn overwrites_of_rows_that_were_read_need_no_further_reading() {
     let rng = &mut StdRng::seed_from_u64(1);
     let mut replica = Replica::new();
@@ -125,13 +161,13 @@ fn a_row_that_comes_back_with_its_partition_counts_with_its_new_length() {
     let key = replica.row("a", 0);
     replica.write(&key, Some(10));
     let tree = TreeId { partition: PartitionId(0), keyspace: replica.id("a") };
-    replica.meter.align(tree, 0..=0, 0);
+    replica.meter.align(tree, 0..=0, live(0));
     replica
         .storage
         .write(&Batch { writes: vec![Write::Put(key.clone(), vec![0; 5_000].into())] })
         .expect("written");
     replica.meter.forget_length(&key);
-    replica.meter.align(tree, 1..=1, 77);
+    replica.meter.align(tree, 1..=1, live(77));
     replica.meter.correct(&replica.storage, u64::MAX);
     replica.write(&key, Some(20));
     assert_eq!(replica.used("a"), key.len() as u64 + 20);
@@ -198,7 +234,11 @@ fn a_tree_that_is_being_rebuilt_is_read_even_if_a_write_came_first() {
     replica.meter = Meter::default();
     replica.meter.follow(&replica.map);
     replica.write(&replica.row("a", 2), Some(10));
-    replica.meter.align(TreeId { partition: PartitionId(0), keyspace: replica.id("a") }, 1..=i64::MAX, 0);
+    replica.meter.align(
+        TreeId { partition: PartitionId(0), keyspace: replica.id("a") },
+        1..=i64::MAX,
+        live(0),
+    );
     replica.meter.note_aligned(replica.meter.keyspaces());
     assert!(!replica.is_counted());
     replica.meter.correct(&replica.storage, u64::MAX);

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::schema;
 use crate::storage::{Peeked, Reach, Storage, StorageError};
 use crate::types::ids::{ActorEpoch, Incarnation};
+use crate::types::time::WallMs;
 use crate::version::codec::{self, BadBytes};
 use crate::version::record::{LwwOrder, Record};
 
@@ -121,6 +122,13 @@ pub fn split<'a>(key: &[u8], value: &'a [u8]) -> Result<(Option<Line>, &'a [u8])
 pub fn unchecked_record(value: &[u8]) -> Result<&[u8], LoadError> {
     let body = value.get(schema::SEAL_BYTES..).ok_or_else(|| LoadError::Damaged("it is cut short".into()))?;
     split_body(body).map(|(_, record)| record)
+}
+
+/// Whether a stored value has only tombstones, and waits for nothing but the purge. Its checksum is not tested.
+pub fn is_tombstone(value: &[u8]) -> bool {
+    let Ok(bytes) = unchecked_record(value) else { return false };
+    let is_bare = |record: Record| !record.has_value() && record.dead_since().is_some();
+    !codec::surely_has_value(bytes, WallMs(0)) && codec::decode_for_get(bytes).is_ok_and(is_bare)
 }
 
 /// The head of a stored value (`HeadOf`): the stamp and the node of a sound `lww` record.

@@ -143,6 +143,8 @@ pub struct Brings {
     pub complete_restores: bool,
     /// Whether the cluster map notes the histories and streams that may lack their last changes (`src/ring/endings.rs`).
     pub history_gaps: bool,
+    /// Whether a quota counts dead rows apart, and its expired values are shrunk (`src/tombstone/shrink.rs`).
+    pub dead_row_ceilings: bool,
 }
 
 impl ReleaseLevel {
@@ -219,6 +221,7 @@ impl ReleaseLevel {
             quotas: level >= 15,
             complete_restores: level >= 15,
             history_gaps: level >= 16,
+            dead_row_ceilings: level >= 16,
         }
     }
 }

@@ -52,12 +52,13 @@ pub struct SiteLag {
     pub incoming: Duration,
 }
 
-/// How much of its quota a keyspace uses in the whole cluster. Both are in bytes.
+/// How much of its quota a keyspace uses in the whole cluster, in bytes.
 #[derive(Debug)]
 pub struct QuotaUse {
     pub keyspace: String,
     pub quota: u64,
     pub used: u64,
+    pub dead: u64,
 }
 
 impl SiteLag {
@@ -98,7 +99,9 @@ impl Series {
         };
         encode("keyspace_quota_bytes", "The quota of a keyspace; absent if it has none.", |of| of.quota)?;
         let help = "What counts against the quota in the whole cluster, without replicas. Use the maximum of all nodes.";
-        encode("keyspace_quota_used_bytes", help, |of| of.used)
+        encode("keyspace_quota_used_bytes", help, |of| of.used)?;
+        let help = "The dead rows of a keyspace with a quota, without replicas. At twice the quota, new keys are refused.";
+        encode("keyspace_quota_dead_bytes", help, |of| of.dead)
     }
 
     fn encode_sizes(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -29,11 +29,20 @@ const GROUP_BITS: u32 = 18;
 /// The time under which a record is listed that is stored `now`. It is later than `dead_since` by less than a quarter of the time for
 /// which the record will be kept.
 pub fn listed_at(storage_key: &[u8], dead_since: WallMs, now: WallMs, grace: Duration) -> WallMs {
-    let Some((partition, _, slot)) = schema::split_slot(storage_key) else { return dead_since };
     let kept_ms = dead_since.0.saturating_sub(now.0).saturating_add(millis(grace));
-    let step: u64 = 1 << (kept_ms / 4).clamp(1, millis(DEAD_ROUNDING_MAX)).ilog2();
+    rounded_up(storage_key, dead_since, step_for(kept_ms))
+}
+
+/// The greatest power of two that is at most a quarter of this time, within the limits for rounding.
+pub(super) fn step_for(ms: u64) -> u64 {
+    1 << (ms / 4).clamp(1, millis(DEAD_ROUNDING_MAX)).ilog2()
+}
+
+/// The first time from `time` on at which a step of this key begins. `step` is a power of two, in milliseconds.
+pub(super) fn rounded_up(storage_key: &[u8], time: WallMs, step: u64) -> WallMs {
+    let Some((partition, _, slot)) = schema::split_slot(storage_key) else { return time };
     let phase = u64::from(partition.0) * SPREAD + (u64::from(slot.reverse_bits()) << GROUP_BITS);
-    WallMs(dead_since.0.saturating_add(phase.wrapping_sub(dead_since.0) % step))
+    WallMs(time.0.saturating_add(phase.wrapping_sub(time.0) % step))
 }
 
 /// The key at which the entries after this time begin.

@@ -31,6 +31,7 @@
 //!    wait of rule 3 ended. So a member that is away holds up these purges, even in the partitions that it does not own.
 //!
 //! [`dead_index`] finds the dead records by their time, and [`walk`] says where a job reads on in such an index.
+//! Under a quota, [`shrink`] removes an expired value long before its record is purged.
 //!
 //! The engine's compaction could drop tombstones without a delete, as in ScyllaDB. But replicas would do that at different times, and
 //! their Merkle trees, which are updated with each write, would differ for days.
@@ -52,4 +53,5 @@ pub mod dead_index;
 pub mod due;
 pub mod probation;
 pub mod reap;
+pub mod shrink;
 pub mod walk;

@@ -91,7 +91,7 @@ pub enum Cause {
     TooManySiblings(usize),
     /// Too few replicas have room for a value. The text names the nodes with a full disk.
     DiskFull(String),
-    /// The keyspace has reached its quota. The text names both, and says what to do.
+    /// The keyspace has reached its quota, or the ceiling of its dead rows. The text names both, and says what to do.
     OverQuota(String),
     /// The disk failed before anything was written, or a stored record is damaged.
     Storage(String),

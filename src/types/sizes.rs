@@ -1,8 +1,30 @@
-//! Estimates of how many rows and bytes a keyspace has. `src/node/maintenance/census.rs` makes them.
+//! Estimates of how many rows and bytes a keyspace has. `src/node/maintenance/census.rs` makes them, and
+//! `src/replica/meter.rs` those for quotas.
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::ids::KeyspaceId;
+use super::limits::QUOTA_DEAD_FACTOR;
+
+/// What counts against the quota of a keyspace, in all of it or in one replica of a tree.
+#[derive(Debug, Clone, Copy, Default, Hash, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Size {
+    /// False if the size is an estimate: a replica has not read the rows yet, and has multiplied their number by a typical size.
+    pub is_counted: bool,
+    /// The bytes of all that a user can delete.
+    pub bytes: u64,
+    /// The bytes of tombstones, including those to which expired values were shrunk. They travel apart from
+    /// the other fields (`src/rpc/messages/usage.rs`).
+    #[serde(skip)]
+    pub dead_bytes: u64,
+}
+
+/// The most bytes that the dead rows of a keyspace with this quota may take.
+pub fn dead_ceiling(quota: u64) -> u64 {
+    quota.saturating_mul(QUOTA_DEAD_FACTOR)
+}
 
 /// A row is dead if it is deleted or expired, and not purged yet. Bytes are those of keys and records before compression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

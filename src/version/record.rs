@@ -369,7 +369,7 @@ impl Record {
     /// expired. `None` if a version has a value without an expiry time, or if the key has a hold or an outbox.
     pub fn dead_since(&self) -> Option<WallMs> {
         let dead = |payload: &Payload, stamp: Stamp, expires_at: Option<WallMs>| match payload {
-            Payload::Tombstone => Some(stamp.wall()),
+            Payload::Tombstone => Some(stamp.wall().max(expires_at.unwrap_or(WallMs(0)))),
             Payload::Value(_) => expires_at.map(|at| at.max(stamp.wall())),
         };
         match self {
@@ -380,6 +380,22 @@ impl Record {
                 let versions = set.iter().map(|s| dead(&s.payload, s.stamp, s.expires_at));
                 versions.reduce(|a, b| Some(a?.max(b?))).flatten()
             }
+        }
+    }
+
+    /// The same versions as tombstones, for a record whose values have all expired. Its digest and its time of
+    /// death stay, so replicas that have shrunk it agree with those that have not. `None` for a `cas` record,
+    /// whose tombstone must be decided.
+    pub fn shrunk(&self) -> Option<Record> {
+        let payload = Payload::Tombstone;
+        match self {
+            // A replica that got this version would remember its request id as that of a delete.
+            Record::Lww(version) => Some(Record::Lww(LwwVersion { payload, request: None, ..*version })),
+            Record::Siblings(set) => {
+                let shrink = |sibling: &Sibling| Sibling { payload: payload.clone(), ..sibling.clone() };
+                Some(Record::Siblings(set.iter().map(shrink).collect()))
+            }
+            Record::Cas(_) => None,
         }
     }
 

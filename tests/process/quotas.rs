@@ -67,6 +67,7 @@ fn grpc_http_and_load_name_the_quota_until_it_is_lifted() {
     });
     assert_eq!(metric(node, "quoral_keyspace_quota_bytes{keyspace=\"default\"}"), Ok(1 << 20));
     assert!(metric(node, "quoral_keyspace_quota_used_bytes{keyspace=\"default\"}").unwrap() > 1_200_000);
+    assert_eq!(metric(node, "quoral_keyspace_quota_dead_bytes{keyspace=\"default\"}"), Ok(0));
 
     let (code, text) = quoral(&cluster, "put new x");
     assert!(

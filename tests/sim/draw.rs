@@ -238,6 +238,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         serves_dynamodb: false,
         serves_redis: false,
         dead_after_ms: 0,
+        quota: None,
     }
     .with_drawn_regions([NEIGHBOURS, US]);
     let more = More::draw(seed);

@@ -10,6 +10,8 @@ use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::indexes_client::IndexesClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, CreateKeyspaceRequest};
+use quoral::storage::span::Span;
+use quoral::storage::{Storage, schema};
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, Setup, Weather};
@@ -242,4 +244,121 @@ fn an_index_counts() {
     // Each of the 20 entries of a row has its key of 200 bytes.
     let of_entries = used(&mut cluster, "n1") - of_rows;
     assert!((50 * 20 * 200..50 * 20 * 250).contains(&of_entries), "{of_entries} bytes");
+}
+
+fn brief(number: usize) -> proto::PutRequest {
+    proto::PutRequest { ttl_ms: 10_000, ..row(number) }
+}
+
+#[test]
+fn expired_values_stop_counting_and_leave_the_disks_while_a_node_is_away() {
+    apart!();
+    for conflicts in ["lww", "siblings", "cas"] {
+        let mut cluster =
+            cluster_with(CreateKeyspaceRequest { conflicts: conflicts.into(), ..Default::default() });
+        fill(&mut cluster, brief);
+        let largest = |cluster: &Cluster| {
+            Vec::from_iter(cluster.hosts.iter().map(|host| largest_record(&*host.storage) > VALUE))
+        };
+        let away = largest(&cluster).iter().rposition(|has_value| *has_value).unwrap();
+        cluster.crash(away, 1, false);
+        assert_eq!(used(&mut cluster, "n1"), 0, "{conflicts}");
+        assert_eq!(largest(&cluster), Vec::from_iter((0..5).map(|host| host == away)), "{conflicts}");
+        cluster.bounce(away);
+        step_until(&mut cluster, "the node has caught up", 60_000, |cluster| {
+            !largest(cluster).contains(&true)
+        });
+        cluster.run_for(1_000);
+        assert_eq!(write(&mut cluster, 500..508, row).0, 8, "{conflicts}");
+    }
+}
+
+/// The bytes of the largest record on a disk.
+fn largest_record(storage: &dyn Storage) -> usize {
+    let mut largest = 0;
+    let records = Span::of_prefix(&[schema::RECORD_TAG]);
+    let (from, to) = records.bounds();
+    let mut note = |_: &[u8], value: &[u8]| {
+        largest = largest.max(value.len());
+        true
+    };
+    storage.scan(from, to, false, &mut note).unwrap();
+    largest
+}
+
+#[test]
+fn values_that_are_older_than_their_quota_stop_counting_too() {
+    apart!();
+    let mut cluster = cluster_with(CreateKeyspaceRequest::default());
+    let set_quota = |cluster: &mut Cluster, bytes| {
+        let request = proto::UpdateKeyspaceRequest {
+            name: "logs".into(),
+            quota_bytes: Some(bytes),
+            ..Default::default()
+        };
+        run(cluster, async { ClusterClient::new(channel("n1")).update_keyspace(request).await }).unwrap();
+        cluster.run_for(2_000);
+    };
+    set_quota(&mut cluster, 0);
+    assert_eq!(write(&mut cluster, 0..20, brief).0, 20);
+    set_quota(&mut cluster, QUOTA);
+    assert_eq!(used(&mut cluster, "n1"), 0);
+}
+
+#[test]
+fn deletes_of_absent_keys_end_at_the_ceiling_and_values_can_still_be_deleted() {
+    apart!();
+    /// The bytes of each partition key and sort key together.
+    const KEY: usize = 2_000;
+    for conflicts in ["lww", "cas"] {
+        let mut cluster =
+            cluster_with(CreateKeyspaceRequest { conflicts: conflicts.into(), ..Default::default() });
+        let request = proto::UpdateKeyspaceRequest {
+            name: "logs".into(),
+            quota_bytes: Some(MIB),
+            ..Default::default()
+        };
+        run(&mut cluster, async { ClusterClient::new(channel("n1")).update_keyspace(request).await })
+            .unwrap();
+        assert_eq!(write(&mut cluster, 0..2, row).0, 2);
+        let (deleted, refusal) = run(&mut cluster, async {
+            let client = KvClient::new(channel("n1"));
+            let delete = async |number: usize| {
+                let (key, sort) =
+                    (vec![b'k'; KEY / 2].into(), format!("{number:0width$}", width = KEY / 2).into());
+                client
+                    .clone()
+                    .delete(proto::DeleteRequest { keyspace: "logs".into(), key, sort, ..Default::default() })
+                    .await
+            };
+            for first in (0..4 * MIB as usize / KEY).step_by(32) {
+                if let Some(refusal) =
+                    join_all((first..first + 32).map(&delete)).await.into_iter().find_map(Result::err)
+                {
+                    return (first, refusal);
+                }
+            }
+            panic!("no delete is refused")
+        });
+        assert!((MIB * 3 / 2..3 * MIB).contains(&((deleted * KEY) as u64)), "{conflicts}: {deleted}");
+        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+        assert!(
+            refusal.message().contains("the dead rows of keyspace \"logs\" have reached the 2MiB"),
+            "{refusal}"
+        );
+        let status = run(&mut cluster, async {
+            let mut client = KvClient::new(channel("n1"));
+            assert_eq!(client.put(row(2)).await.unwrap_err().code(), Code::ResourceExhausted);
+            client.put(row(1)).await.unwrap();
+            let proto::PutRequest { keyspace, key, sort, .. } = row(0);
+            client.delete(proto::DeleteRequest { keyspace, key, sort, ..Default::default() }).await.unwrap();
+            ClusterClient::new(channel("n1")).status(proto::StatusRequest {}).await.unwrap().into_inner()
+        });
+        assert_eq!(status.full_quotas, ["logs"]);
+        assert!(
+            matches!(&status.quota_notes[..], [note] if note.contains("dead rows")),
+            "{:?}",
+            status.quota_notes
+        );
+    }
 }

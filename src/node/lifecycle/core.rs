@@ -26,6 +26,7 @@ use crate::node::maintenance::census::Census;
 use crate::node::maintenance::indexes::Indexer;
 use crate::node::maintenance::keyspaces::Sweeper;
 use crate::node::maintenance::scrub::{self, Scrubber};
+use crate::node::maintenance::shrinking::Shrinking;
 use crate::node::maintenance::tombstones::{self, Reaper};
 use crate::node::peers::links::{Links, Me};
 use crate::node::rebalance::copier::{Copier, CopierParts};
@@ -116,6 +117,13 @@ impl Core {
             machines: Default::default(),
         });
         tasks.spawn("quotas", quotas.clone().run());
+        let shrinking = Shrinking {
+            map: self.maps.watch(),
+            committer: self.committer.clone(),
+            admission: self.admission.clone(),
+            clock: self.clock(),
+        };
+        tasks.spawn("shrinking", shrinking.run());
         let coordinator = Arc::new(Coordinator {
             quotas,
             puts: Default::default(),

@@ -220,8 +220,9 @@ impl Census {
             memory.samples.iter().flat_map(|(id, taken)| counts[id].outlines(&taken.sample)).collect();
         let budget = if is_busy { SURVEY_BUSY_BYTES } else { SURVEY_IDLE_BYTES };
         for &keyspace in &metered {
-            let typical_bytes = memory.samples.get(&keyspace).map_or(0, |taken| taken.sample.typical_bytes());
-            self.align_meter(&map, keyspace, typical_bytes);
+            let sample = memory.samples.get(&keyspace).map(|taken| &taken.sample);
+            let typical = sample.map(|sample| sample.size.with_bytes(sample.typical_bytes()));
+            self.align_meter(&map, keyspace, typical.unwrap_or_default());
         }
         self.committer.disks().meter.note_aligned(metered);
         self.committer.disks().meter.correct(self.committer.storage(), budget);
@@ -229,7 +230,7 @@ impl Census {
         self.publish(&map, &counts, memory);
     }
 
-    fn align_meter(&self, map: &ClusterMap, keyspace: KeyspaceId, typical_bytes: u64) {
+    fn align_meter(&self, map: &ClusterMap, keyspace: KeyspaceId, typical: KeyspaceSize) {
         for partitions in Vec::from_iter(map.partitions.all()).chunks(TREES_PER_LOCK) {
             self.committer.with_forest(|forest| {
                 for tree in partitions.iter().map(|&partition| TreeId { partition, keyspace }) {
@@ -237,7 +238,7 @@ impl Census {
                     // Each debt of a blind write may be a row too many. After a crash, rows are missing until the tree is rebuilt.
                     let least = (rows - forest.debts().count(tree) as i64).max(0);
                     let most = if forest.is_whole(tree) { rows } else { i64::MAX };
-                    self.committer.disks().meter.align(tree, least..=most, typical_bytes);
+                    self.committer.disks().meter.align(tree, least..=most, typical);
                 }
             });
         }

@@ -13,6 +13,7 @@
 //!
 //! Caveat: each value is tried only once. If that fails, or the cluster was down at its time, the purge makes the tombstone after the
 //! grace. No reader sees the value meanwhile, because a read that finds an expired value writes the tombstone itself.
+//! Under a quota the value gets a further entry instead (`src/tombstone/shrink.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

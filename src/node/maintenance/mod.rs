@@ -9,6 +9,7 @@
 //! - [`journals`] trims the journals of feeds.
 //! - [`indexes`] builds new indexes, and deletes the entries of dropped ones.
 //! - [`expiry`] deletes the `cas` values and the items of DynamoDB tables whose TTL has ended.
+//! - [`shrinking`] turns the expired values of keyspaces with a quota into tombstones.
 //! - [`holds`] frees the keys that the transactions of failed nodes have held.
 //! - [`transactions`] finishes the records that such transactions have opened below level 14, and counts what they have left.
 //! - [`bans`] removes the bans of aborted transactions that can no longer commit.
@@ -44,6 +45,7 @@ pub mod keyspaces;
 pub mod lost;
 pub mod request_ids;
 pub mod scrub;
+pub mod shrinking;
 mod survey;
 pub mod tombstones;
 pub mod transactions;

@@ -103,7 +103,7 @@ fn failure_of(obstacle: Obstacle) -> Failure {
 
 impl Coordinator {
     pub(super) async fn write_cas(
-        &self,
+        self: &Arc<Self>,
         request: WriteRequest,
         route: &Route,
         deadline: Mono,
@@ -157,7 +157,7 @@ impl Coordinator {
     }
 
     async fn run_cas(
-        &self,
+        self: &Arc<Self>,
         request: &WriteRequest,
         route: &Route,
         mut write: CasWrite,
@@ -173,11 +173,15 @@ impl Coordinator {
                 Next::Write(attempt) => write.attempt = attempt,
             }
         }
-        let _charge = if adds_data(route, &write.mutation, true) {
-            self.quotas.admit(route, cost(key.bytes() + write.mutation.bytes()), deadline).await?
-        } else {
-            None
-        };
+        let mut _charge = None;
+        if write.mutation.may_leave_row() {
+            self.check_new_rows(&[(route, key)], deadline).await?;
+            _charge = if adds_data(route, &write.mutation, true) {
+                self.quotas.admit(route, cost(key.bytes() + write.mutation.bytes()), deadline).await?
+            } else {
+                self.quotas.count_removal(route, cost(key.bytes()))
+            };
+        }
         let mut machine = Repeats::new(idempotency.request_id.is_some(), deadline);
         let mut effects = Vec::new();
         loop {

@@ -52,7 +52,7 @@ impl Coordinator {
         }
     }
 
-    async fn get_from(
+    pub(super) async fn get_from(
         self: &Arc<Self>,
         request: &GetRequest,
         route: &Route,

@@ -20,7 +20,7 @@
 //! - [`unify`] makes all copies of a `cas` keyspace agree before its history begins.
 //! - [`query`] finds keys through an index.
 //! - [`batch`] runs many requests that came in one message.
-//! - [`quotas`] refuses the writes for which a keyspace has no room.
+//! - [`quotas`] refuses the writes for which a keyspace has no room, and `new_rows.rs` those beside too many dead rows.
 //! - [`tracked`] counts each request when it ends.
 //! - [`context`] and [`session`] decode what a client knows about its keys, and encode what it knows after
 //!   the request.
@@ -48,6 +48,7 @@ pub mod inquiry_driver;
 mod items;
 pub mod lease_driver;
 pub mod needs;
+mod new_rows;
 pub mod put_driver;
 pub mod put_news;
 pub mod query;

@@ -17,7 +17,7 @@ use crate::node::admission::{Admission, Serving};
 use crate::node::host::env::Clock;
 use crate::node::peers::links::Links;
 use crate::node::store::disks::Disks;
-use crate::quorum::quota::{Effect, Event, Quota, Size, Terms, Trees};
+use crate::quorum::quota::{Effect, Event, Quota, Terms, Trees};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::homes;
 use crate::ring::route::Route;
@@ -27,6 +27,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, NodeId, TreeId};
 use crate::types::limits::{QUOTA_RECORD_BYTES, RETRY_DELAY};
+use crate::types::sizes::{Size, dead_ceiling};
 use crate::types::time::Mono;
 use crate::version::cas::command::Mutation;
 
@@ -95,13 +96,14 @@ fn terms(map: &ClusterMap, keyspace: KeyspaceId) -> Option<Terms> {
     Some(Terms::new(*map.modes.quotas.get(&keyspace)?, map.layout.members.len()))
 }
 
-fn log_if_reached(map: &ClusterMap, keyspace: KeyspaceId, before: u64, now: u64) {
-    if let Some(quota) = map.modes.quotas.get(&keyspace)
-        && before < *quota
-        && now >= *quota
-        && let Some(keyspace) = map.keyspace_by_id(keyspace)
-    {
+fn log_if_reached(map: &ClusterMap, keyspace: KeyspaceId, before: Size, now: Size) {
+    let Some(&quota) = map.modes.quotas.get(&keyspace) else { return };
+    let Some(keyspace) = map.keyspace_by_id(keyspace) else { return };
+    if before.bytes < quota && now.bytes >= quota {
         tracing::warn!("{}", map.full_quota(keyspace));
+    }
+    if before.dead_bytes < dead_ceiling(quota) && now.dead_bytes >= dead_ceiling(quota) {
+        tracing::warn!("{}", map.full_of_dead_rows(keyspace));
     }
 }
 
@@ -159,6 +161,21 @@ impl Quotas {
                 return Err(Failure::early(Cause::Overloaded(RETRY_DELAY)));
             }
         }
+    }
+
+    /// Counts a write that adds no data, but may leave a dead row of so many `bytes`.
+    pub fn count_removal(&self, route: &Route, bytes: u64) -> Option<Charge<'_>> {
+        let keyspace = route.keyspace.id;
+        self.step(keyspace, Some(terms(&route.map, keyspace)?), Event::Removal(bytes))?;
+        Some(Charge { quotas: self, keyspace, bytes })
+    }
+
+    /// False if the keyspace has a quota, and its dead rows have reached their ceiling.
+    pub fn takes_new_rows(&self, route: &Route) -> bool {
+        let keyspace = route.keyspace.id;
+        let Some(terms) = terms(&route.map, keyspace) else { return true };
+        self.step(keyspace, Some(terms), Event::Tick);
+        self.machines.state.lock().quotas.get(&keyspace).is_none_or(Quota::takes_new_rows)
     }
 
     /// What counts against the quota of a keyspace, by the last measurement.
@@ -233,7 +250,7 @@ impl Quotas {
             let mut used = sizes.entry(*keyspace).or_default().measured(reported.filter(is_known), is_heard);
             let mut trees = map.partitions.all().map(|partition| TreeId { partition, keyspace: *keyspace });
             used.is_counted &= estimates == map.layout.members.len() || trees.all(is_heard);
-            log_if_reached(map, *keyspace, self.used(*keyspace).bytes, used.bytes);
+            log_if_reached(map, *keyspace, self.used(*keyspace), used);
             self.machines.state.lock().due.remove(keyspace);
             self.step(*keyspace, None, Event::Measured(used));
         }
@@ -249,7 +266,8 @@ impl Quotas {
     fn publish(&self, map: &ClusterMap) {
         let of = |(id, quota): (&KeyspaceId, &u64)| {
             let keyspace = map.keyspace_by_id(*id)?.name.clone();
-            Some(QuotaUse { keyspace, quota: *quota, used: self.used(*id).bytes })
+            let used = self.used(*id);
+            Some(QuotaUse { keyspace, quota: *quota, used: used.bytes, dead: used.dead_bytes })
         };
         self.metrics.keyspaces.set_quotas(map.modes.quotas.iter().filter_map(of).collect());
     }

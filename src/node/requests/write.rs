@@ -76,11 +76,15 @@ impl Coordinator {
             Conflicts::Lww | Conflicts::Siblings => return Err(needs_cas(&route).into()),
         }
         let mut _charge = None;
-        if is_from_client
-            && let Operation::Put(value) = &request.operation
-            && route.map.modes.quotas.contains_key(&route.keyspace.id)
-        {
-            _charge = self.quotas.admit(&route, cost(request.key.bytes() + value.len()), deadline).await?;
+        if is_from_client && route.map.modes.quotas.contains_key(&route.keyspace.id) {
+            self.check_new_rows(&[(&route, &request.key)], deadline).await?;
+            let key_bytes = request.key.bytes();
+            _charge = match &request.operation {
+                Operation::Put(value) => {
+                    self.quotas.admit(&route, cost(key_bytes + value.len()), deadline).await?
+                }
+                _ => self.quotas.count_removal(&route, cost(key_bytes + request.context.len())),
+            };
             now = self.clock.mono();
         }
         self.note_age(&mut request, now, deadline);

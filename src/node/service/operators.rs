@@ -29,7 +29,6 @@ use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::last_contact;
 use crate::node::peers::links::Contact;
-use crate::quorum::quota;
 use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::losses::Losses;
@@ -46,6 +45,7 @@ use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::Keyspace;
+use crate::types::sizes::Size;
 use crate::types::time::{Mono, WallMs};
 
 /// How long an operator's request waits for another node.
@@ -348,8 +348,8 @@ impl ClusterHandler for NodeService {
                 now,
                 security_notes,
                 shape_notes,
-                quota_notes: map.quota_notes(|keyspace| self.quota_used(keyspace).bytes),
-                full_quotas: map.full_quotas(|keyspace| self.quota_used(keyspace).bytes),
+                quota_notes: map.quota_notes(|keyspace| self.quota_used(keyspace)),
+                full_quotas: map.full_quotas(|keyspace| self.quota_used(keyspace)),
                 survival,
                 stop,
                 release_level: map.level.0,
@@ -409,7 +409,7 @@ impl ClusterHandler for NodeService {
         self.maps.current()
     }
 
-    fn quota_used(&self, keyspace: KeyspaceId) -> quota::Size {
+    fn quota_used(&self, keyspace: KeyspaceId) -> Size {
         self.coordinator.quotas.used(keyspace)
     }
 

@@ -154,6 +154,7 @@ impl Writer {
             Job::Gap(keyspace, gap, done) => group.add(self.list_gap(keyspace, gap), done),
             Job::Build(step, done) => group.add(self.build_index(&step), done),
             Job::Purge(doomed, done) => group.add(self.purge(&doomed), done),
+            Job::Shrink(entries, done) => group.add(self.shrink(&entries), done),
             Job::Forget(most, done) => group.add(self.forget_requests(most), done),
             Job::Tend(all, done) => group.add(self.tend(all), done),
             Job::SetAside(key, done) => group.add(self.set_aside(&key), done),

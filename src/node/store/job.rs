@@ -89,6 +89,8 @@ pub enum Job {
     /// Delete dead records that all home replicas have, except those that have changed since. The result is
     /// how many were deleted.
     Purge(Purge, Done<usize>),
+    /// Shrink the expired values of these entries of the index of dead records.
+    Shrink(Vec<DeadEntry>, Done<()>),
     /// Delete about this many old outcomes of requests. The result says whether there were any.
     Forget(usize, Done<bool>),
     /// Set a record aside if it is damaged. The result says whether it is.
@@ -320,6 +322,7 @@ pub fn refuse(job: Job, cause: Cause) {
         Job::Build(_, done) => done(Err(cause)),
         Job::Tend(_, done) => done(Err(cause)),
         Job::Purge(_, done) => done(Err(cause)),
+        Job::Shrink(_, done) => done(Err(cause)),
         Job::Forget(_, done) => done(Err(cause)),
         Job::SetAside(_, done) => done(Err(cause)),
         Job::Mend(_, done) => done(Err(cause)),
@@ -374,6 +377,7 @@ pub fn check(job: &Job) {
         ),
         Job::If(_, job) => check(job),
         Job::Tend(..)
+        | Job::Shrink(..)
         | Job::Adopt(..)
         | Job::Follow(..)
         | Job::PartitionCopy(..)
@@ -399,6 +403,7 @@ pub fn stamp_of(job: &Job) -> Option<Stamp> {
         Job::If(_, job) => stamp_of(job),
         Job::Mint(..) | Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::SetAside(..) => None,
         Job::Follow(..)
+        | Job::Shrink(..)
         | Job::PartitionCopy(..)
         | Job::Forget(..)
         | Job::BoundPromises(..)
@@ -437,7 +442,7 @@ fn tree_of(job: &Job) -> Option<TreeId> {
         Job::Apply(incoming, _) => &incoming.storage_key,
         Job::Accept(vote, _) => &vote.storage_key,
         Job::SetAside(..) | Job::Restore(..) | Job::Mend(..) | Job::Adopt(..) => return None,
-        Job::Write(..) | Job::Tend(..) | Job::Purge(..) => return None,
+        Job::Write(..) | Job::Tend(..) | Job::Purge(..) | Job::Shrink(..) => return None,
         Job::Follow(..)
         | Job::PartitionCopy(..)
         | Job::Forget(..)

@@ -24,7 +24,7 @@
 //! - [`partition_copies`] follows the cluster map, and knows of which partitions this node may use its copy.
 //! - [`requests`] remembers the outcomes of writes with a request id, and forgets old ones.
 //! - [`warm_up`] fills the stamp cache after a start, unless [`stamp_file`] has kept it.
-//! - `purge.rs` lists dead records, and deletes them for good.
+//! - `purge.rs` lists dead records, and deletes them for good. `shrink.rs` drops expired values before that.
 //! - [`drops`] removes whole trees.
 //! - [`trees`] stores and rebuilds the Merkle trees.
 //! - [`blind`] corrects the Merkle trees after writes that have read nothing.
@@ -76,6 +76,7 @@ pub mod reserve;
 pub mod samples;
 pub mod shard;
 pub mod shown;
+mod shrink;
 pub mod stamp_file;
 mod stored_bound;
 mod syncs;

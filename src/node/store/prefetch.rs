@@ -241,6 +241,7 @@ fn add_keys<'a>(
         Job::Purge(doomed, _) => {
             keys.extend(doomed.records.iter().filter_map(|dead| for_lww(&dead.storage_key)))
         }
+        Job::Shrink(entries, _) => keys.extend(entries.iter().map(|entry| whole(&entry.storage_key))),
         Job::Build(step, _) => keys.extend(step.storage_keys.iter().map(|key| whole(key))),
         Job::Write(batch, _) => {
             keys.extend(batch.writes.iter().map(Write::key).filter(|key| is_indexed(key)).map(whole));

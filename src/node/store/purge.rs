@@ -108,6 +108,7 @@ impl Writer {
             return;
         }
         let now = self.clock.wall();
+        self.add_reminders(records, now, batch);
         // An older release deletes an entry whose time is not exactly that of the record.
         let may_round = self.level().brings().probations;
         let mut probations = self.probations.lock();

@@ -9,6 +9,9 @@ pub const QUOTA_BYTES_MIN: u64 = 1 << 20;
 pub const QUOTA_PARTS: u64 = 20;
 /// But each node may write this many bytes, or a small quota in a large cluster would need a measurement for every few writes.
 pub const QUOTA_ALLOWANCE_MIN: u64 = 1 << 20;
+/// The dead rows of a keyspace may take this many times its quota. A tombstone can be as large as the row
+/// that it replaces, so with less, deleting all rows of a full keyspace could fill it again.
+pub const QUOTA_DEAD_FACTOR: u64 = 2;
 /// About how many bytes a record has beside its key and value.
 pub const QUOTA_RECORD_BYTES: u64 = 128;
 /// A write is refused only on a measurement that is younger than this, so deletes make room within that time.

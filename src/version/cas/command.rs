@@ -172,6 +172,11 @@ impl Mutation {
         }
     }
 
+    /// Whether it may store a row for a key that has none, if only to remember its outcome.
+    pub fn may_leave_row(&self) -> bool {
+        !matches!(self, Mutation::Redis(program) if !program.writes())
+    }
+
     /// Whether it can't change its key.
     pub fn is_check(&self) -> bool {
         matches!(self, Mutation::Check | Mutation::Get)

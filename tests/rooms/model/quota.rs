@@ -5,8 +5,9 @@
 use std::collections::HashSet;
 
 use quoral::machine::Machine as _;
-use quoral::quorum::quota::{Effect, Event, Quota, Size, Terms, Trees};
+use quoral::quorum::quota::{Effect, Event, Quota, Terms, Trees};
 use quoral::types::ids::{KeyspaceId, PartitionId, TreeId};
+use quoral::types::sizes::Size;
 use quoral::types::time::Mono;
 
 const TERMS: Terms = Terms { quota: 3, allowance: 2 };
@@ -83,7 +84,7 @@ impl World {
             Measurement::Begun => add(&|node, stored| node.measurement = Measurement::Saw(*stored)),
             Measurement::Saw(used) => add(&|node, _| {
                 node.measurement = Measurement::None;
-                node.step(Event::Measured(Size { is_counted: true, bytes: used }));
+                node.step(Event::Measured(Size { is_counted: true, bytes: used, dead_bytes: 0 }));
             }),
         }
         worlds
@@ -117,15 +118,29 @@ fn above_the_quota_each_node_adds_at_most_its_allowance() {
 #[test]
 fn a_partition_counts_with_the_greatest_count_or_else_an_estimate_or_else_its_last_size() {
     let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
-    let counted = |partition, bytes| (tree(partition), Size { is_counted: true, bytes });
-    let estimated = |partition, bytes| (tree(partition), Size { is_counted: false, bytes });
+    let counted = |partition, bytes| (tree(partition), Size { is_counted: true, bytes, dead_bytes: 0 });
+    let estimated = |partition, bytes| (tree(partition), Size { is_counted: false, bytes, dead_bytes: 0 });
     let mut trees = Trees::default();
     let reported = [counted(0, 70), estimated(0, 500), counted(0, 90), estimated(1, 5), counted(2, 1_000)];
-    assert_eq!(trees.measured(reported, |_| true), Size { is_counted: false, bytes: 1_095 });
+    assert_eq!(trees.measured(reported, |_| true), Size { is_counted: false, bytes: 1_095, dead_bytes: 0 });
     assert_eq!(
         trees.measured([counted(0, 20)], |heard| heard != tree(2)),
-        Size { is_counted: true, bytes: 1_020 }
+        Size { is_counted: true, bytes: 1_020, dead_bytes: 0 }
     );
+}
+
+#[test]
+fn dead_rows_count_with_the_most_of_any_replica_and_stop_new_rows_at_twice_the_quota() {
+    let tree = TreeId { partition: PartitionId(0), keyspace: KeyspaceId(2) };
+    let mut quota = Quota::new(TERMS);
+    for (dead_bytes, takes_new_rows) in [(5, true), (6, false)] {
+        let behind = Size { is_counted: true, bytes: 2, dead_bytes: 0 };
+        let shrunk = Size { is_counted: true, bytes: 1, dead_bytes };
+        let used = Trees::default().measured([(tree, behind), (tree, shrunk)], |_| true);
+        assert_eq!(used, Size { dead_bytes, ..behind });
+        quota.step(Mono(1), Event::Measured(used), &mut Vec::new());
+        assert_eq!((quota.is_full(), quota.takes_new_rows()), (false, takes_new_rows));
+    }
 }
 
 #[test]

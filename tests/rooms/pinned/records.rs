@@ -1,4 +1,4 @@
-//! A `siblings` record with two lanes and a folded tombstone, the bans of the ledger, and the refusal for a full outbox.
+//! A `siblings` record with two lanes and a folded tombstone, a shrunk value, the bans of the ledger, and the refusal for a full outbox.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use quoral::quorum::transaction::ledger::{Entry, State};
 use quoral::replica::lines;
 use quoral::replica::stored::{self, Line, Stored};
 use quoral::storage::schema;
-use quoral::types::ids::{ActorEpoch, Incarnation, LogId, NodeId, Nonce};
+use quoral::types::ids::{ActorEpoch, Incarnation, LogId, NodeId, Nonce, RequestId};
 use quoral::types::time::WallMs;
 use quoral::version::cas::holder::AttemptId;
 use quoral::version::cas::receipts::{Obstacle, Outcome};
 use quoral::version::dvv::{Actor, Context, Dot};
 use quoral::version::hlc::Stamp;
-use quoral::version::record::{Payload, Record, Sibling};
+use quoral::version::record::{LwwVersion, Payload, Record, Sibling};
 use quoral::version::{codec, folding};
 
 use crate::canaries::keep_out;
@@ -60,6 +60,22 @@ fn lanes_and_a_folded_tombstone_have_these_bytes() {
     // The lane is only a part of a number, so the bytes alone would not show that a release reads it in another way.
     let next = lines::next_dot(NodeId(1), line, &record.context(), &folding::replaced(&record), 2);
     assert_eq!(next, Some(dot(1, 5)));
+}
+
+#[test]
+fn a_shrunk_value_of_level_16_has_these_bytes() {
+    let _guard = keep_out();
+    let expired = Record::Lww(LwwVersion {
+        stamp: Stamp(20),
+        node: NodeId(1),
+        payload: Payload::Value("v".into()),
+        expires_at: Some(WallMs(90)),
+        request: Some(RequestId(3)),
+    });
+    // It is a tombstone with a time of expiry, and without a request id.
+    let bytes = [b'R', 1, 0, 20, 1, 1, 1, 90, 0];
+    assert_eq!(codec::encode_record(&expired.shrunk().unwrap()), bytes);
+    assert_eq!(codec::decode_record(&bytes).unwrap().dead_since(), Some(WallMs(90)));
 }
 
 #[test]

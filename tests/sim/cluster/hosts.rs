@@ -239,7 +239,7 @@ pub(super) fn first_map(config: &Config, setup: &Setup) -> ClusterMap {
         let ttl_ms = (name == BRIEF).then_some(BRIEF_TTL_MS);
         let has_feed = setup.journal_bytes.is_some() && setup.spaces.last() == Some(space);
         let wanted = NewKeyspace {
-            modes: ModesUpdate { feed: Some(has_feed), restoring: None, ..ModesUpdate::default() },
+            modes: ModesUpdate { feed: Some(has_feed), quota: Some(setup.quota), ..ModesUpdate::default() },
             name,
             conflicts,
             n: Some(n),

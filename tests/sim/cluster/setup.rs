@@ -63,6 +63,8 @@ pub struct Setup {
     pub mode: Mode,
     /// If this is set, the last keyspace has a feed, of which each node keeps so many bytes.
     pub journal_bytes: Option<u64>,
+    /// The quota of each keyspace but `default`, in bytes.
+    pub quota: Option<u64>,
     /// The nodes form so many separate clusters of equal size, in the order of their hosts.
     pub sites: usize,
     /// Whether each third node runs without a stamp cache, so that the reads which a cache saves are tested too.
@@ -101,6 +103,7 @@ impl Setup {
             settle_ms: 0,
             mode: Mode::Off,
             journal_bytes: None,
+            quota: None,
             sites: 1,
             has_uncached_nodes: true,
             has_shards: true,

@@ -173,6 +173,8 @@ pub fn draw(seed: u64) -> Scenario {
         upkeep: Upkeep { interval_ms: one_of(rng, [1_500, 4_000]), ..purging(one_of(rng, [600, 1_200])) },
         serves_redis: lanes.iter().any(|lane| lane.port == Port::Redis),
         serves_dynamodb: lanes.iter().any(|lane| lane.port == Port::Dynamodb),
+        // No client reaches it, but it lets the nodes shrink the expired values.
+        quota: seed.is_multiple_of(2).then_some(1 << 30),
         ..Setup::plain(seed, &offsets, weather)
     }
     .with_drawn_regions([NEIGHBOURS, US]);

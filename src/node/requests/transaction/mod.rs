@@ -107,11 +107,15 @@ impl Coordinator {
     ) -> Result<Vec<Charge<'_>>, Failure> {
         // Each keyspace is charged once, in the order of the ids. Otherwise transactions could wait for their own or each other's charges.
         let mut costs: BTreeMap<KeyspaceId, (&Route, u64)> = BTreeMap::new();
-        for Part { route, action } in
-            parts.iter().filter(|part| adds_data(&part.route, &part.action.mutation, may_enlarge))
-        {
-            let (_, sum) = costs.entry(route.keyspace.id).or_insert((route, 0));
-            *sum += cost(action.target.key.bytes() + action.mutation.bytes());
+        let mut removals = Vec::new();
+        for Part { route, action } in parts {
+            let key_bytes = action.target.key.bytes();
+            if adds_data(route, &action.mutation, may_enlarge) {
+                let (_, sum) = costs.entry(route.keyspace.id).or_insert((route, 0));
+                *sum += cost(key_bytes + action.mutation.bytes());
+            } else {
+                removals.push((route, cost(key_bytes)));
+            }
         }
         let mut charges = Vec::new();
         for (route, bytes) in costs.into_values() {
@@ -125,12 +129,22 @@ impl Coordinator {
                 (Err(refusal), _) => return Err(refusal),
             }
         }
+        // These come last, or they could fill the allowance for which the others wait.
+        charges.extend(
+            removals.into_iter().filter_map(|(route, bytes)| self.quotas.count_removal(route, bytes)),
+        );
         Ok(charges)
+    }
+
+    /// Each key that a transaction holds keeps a row, also one that it only reads.
+    async fn check_rows_of(self: &Arc<Self>, parts: &[Part], deadline: Mono) -> Result<(), Failure> {
+        let keys = Vec::from_iter(parts.iter().map(|part| (&part.route, &part.action.target.key)));
+        self.check_new_rows(&keys, deadline).await
     }
 
     /// `held` has the same keys in the same order, if [`Coordinator::hold_keys`] has read them.
     pub async fn transact(
-        &self,
+        self: &Arc<Self>,
         request: Permitted<TransactRequest>,
         held: Option<HeldKeys>,
     ) -> Result<TransactDone, Failure> {
@@ -142,6 +156,9 @@ impl Coordinator {
         let parts: Vec<Part> =
             actions.into_iter().map(|action| self.part(permit, action)).collect::<Result<_, _>>()?;
         let repeatable = if is_first_of_sdk { None } else { request_id };
+        if held.is_none() {
+            self.check_rows_of(&parts, deadline).await?;
+        }
         // Held keys must not wait for room, because the writes that wait for these keys may have taken it.
         let until = if held.is_some() { Mono(0) } else { deadline };
         let _charges = self.charge(&parts, may_enlarge, repeatable, until).await?;
@@ -200,6 +217,7 @@ impl Coordinator {
         {
             return Ok((snapshot, None));
         }
+        self.check_rows_of(&parts, deadline).await?;
         let targets = Vec::from_iter(parts.iter().map(|part| part.action.target.clone()));
         let (found, registers) = oneshot::channel();
         let (amend, actions) = oneshot::channel();
