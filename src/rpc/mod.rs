@@ -29,8 +29,8 @@
 //! `quoral_late_operations_total` counts them. Wall clocks play no part in this. Each message says what the
 //! sender's monotonic clock showed when it left, and the fastest of the recent messages tells the receiver how
 //! that clock relates to its own. The receiver keeps this knowledge while a link is silent, for example because
-//! the receiver itself was frozen. One case can't be detected: monotonic clocks stand still while a machine is
-//! suspended.
+//! the receiver itself was frozen. The sender's clock stands still while its machine is suspended, so
+//! [`suspensions`] adds that time to the age of its writes.
 
 pub mod buffers;
 mod checksum;
@@ -40,3 +40,4 @@ pub mod messages;
 pub mod service;
 #[cfg(test)]
 mod slow_tests;
+pub mod suspensions;

@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -24,6 +26,7 @@ use super::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome, founding_
 use super::messages::maps::{Decree, Newcomer, newcomer_of, reply_to_wire};
 use super::messages::owners::owners_of;
 use super::messages::{AnswerSlot, Asked, PeerRefusal, Reason, Sent};
+use super::suspensions::{Suspension, Suspensions};
 use super::{buffers, checksum};
 use crate::net::gathering::Gathering;
 use crate::net::transport::{BoxFuture, ConnectInfo};
@@ -60,14 +63,18 @@ pub struct Sender {
     /// Until when the sender waits for the answer, by its monotonic clock. `None` if the request does not
     /// say it.
     pub until: Option<Mono>,
+    /// The last suspension of the sender's machine, if the request carries a write.
+    pub suspension: Option<Suspension>,
 }
 
 impl Sender {
     /// Whether the request comes too late: the sender no longer waits for the answer, or the message was on
-    /// its way for longer than `age_max`.
+    /// its way for longer than `age_max`, or its write may have waited that long in a suspended machine.
     pub fn is_late(&self, age_max: Duration) -> bool {
         let age = Duration::from_micros(self.now.micros_since(self.sent));
-        self.until.is_some_and(|until| self.now > until) || age > age_max
+        let is_outdated =
+            |until| self.suspension.is_some_and(|last| last.outdates(self.sent, self.now, until, age_max));
+        self.until.is_some_and(|until| self.now > until || is_outdated(until)) || age > age_max
     }
 
     /// How long the sender will still wait for the answer; `None` if the request does not say it.
@@ -118,6 +125,8 @@ pub const SERVICE: &str = "quoral.v1.Peer";
 /// The gRPC service through which other nodes ask the node `node`.
 pub struct PeerService<H> {
     node: Arc<H>,
+    started: Instant,
+    suspensions: Arc<Mutex<Suspensions>>,
 }
 
 type Shrink = fn(http::Response<Body>) -> http::Response<Body>;
@@ -134,7 +143,7 @@ pub fn builder() -> Server<Stack<MapResponseLayer<Shrink>, Identity>> {
 
 /// Makes the gRPC server that passes requests to `node`.
 pub fn server<H: PeerHandler>(node: Arc<H>) -> PeerServer<PeerService<H>> {
-    PeerServer::new(PeerService { node })
+    PeerServer::new(PeerService { node, started: Instant::now(), suspensions: Arc::default() })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -235,6 +244,7 @@ fn take_message<H: PeerHandler>(
     message: proto::Operations,
     answers: &mpsc::UnboundedSender<Sent>,
     under_way: &Arc<AtomicUsize>,
+    suspension_at: impl FnOnce(Mono) -> Option<Suspension>,
 ) -> Result<(), BadFrame> {
     let Linked { handler: node, id, nonce } = linked;
     let clocks = PeerClocks::read(&message);
@@ -247,7 +257,9 @@ fn take_message<H: PeerHandler>(
         sent: clocks.clocks.up,
         now: node.observe_clock(*id, clocks),
         until: None,
+        suspension: None,
     };
+    let suspension = suspension_at(sender.now);
     // Returns the object that answers a request, or refuses the request.
     let admit = |request: u64, from: &Sender, is_ping: bool| {
         let is_over = under_way.fetch_add(1, Ordering::Relaxed) >= LINK_OPS;
@@ -262,7 +274,10 @@ fn take_message<H: PeerHandler>(
     };
     for operation in message.operations {
         let until = (operation.until_us > 0).then_some(Mono(operation.until_us));
-        let from = Sender { owners: owners_of(&operation), until, ..sender };
+        let mut from = Sender { owners: owners_of(&operation), until, ..sender };
+        if matches!(operation.kind, Some(operation::Kind::Store(_) | operation::Kind::Forward(_))) {
+            from.suspension = suspension;
+        }
         let is_ping = matches!(operation.kind, Some(operation::Kind::Ping(_)));
         if let Some(slot) = admit(operation.id, &from, is_ping)
             && let Some(request) = Asked::read(operation, slot, node.value_limit())
@@ -273,7 +288,7 @@ fn take_message<H: PeerHandler>(
     for (number, entry) in frames::requests(&message.frame).enumerate() {
         // Each request gets an answer, which takes far more memory than the shortest entry.
         let (head, request) = entry.ok().filter(|_| number < peer_codec::ENTRIES).ok_or(BadFrame)?;
-        let from = Sender { owners: Some(head.owners), until: head.until(), ..sender };
+        let from = Sender { owners: Some(head.owners), until: head.until(), suspension, ..sender };
         let Some(slot) = admit(head.id, &from, false) else { continue };
         match request {
             Ok(request) => node.answer(from, Asked::of_frame(request, slot)),
@@ -309,6 +324,8 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         request: Request<Streaming<proto::Operations>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let node = self.node.clone();
+        let started = self.started;
+        let suspensions = self.suspensions.clone();
         let connection = request.extensions().get::<ConnectInfo>().cloned();
         let mut messages = request.into_inner();
         let (send, answers) = mpsc::unbounded_channel();
@@ -361,7 +378,9 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                     awaits_ping = false;
                     node.called_by(*id);
                 }
-                if let Err(error) = take_message(linked, message, &send, &under_way) {
+                let suspension_at =
+                    |theirs| suspensions.lock().heard(*id, linked.nonce, theirs, Mono(0) + started.elapsed());
+                if let Err(error) = take_message(linked, message, &send, &under_way, suspension_at) {
                     tracing::error!(from = %id, %error, "a message is refused; the connection ends");
                     break;
                 }
@@ -420,6 +439,7 @@ mod tests {
             sent: at(sent),
             now: at(now),
             until: until.map(at),
+            suspension: None,
         };
         let max = Duration::from_secs(600);
         assert!(!from(5, 6, Some(6)).is_late(max) && from(5, 7, Some(6)).is_late(max));

@@ -2,8 +2,10 @@
 //! scenario sets and changes.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use quoral::node::host::env::Clock;
 use quoral::types::time::{Mono, WallMs};
@@ -14,6 +16,9 @@ pub const EPOCH_MS: u64 = 1_700_000_000_000;
 /// How far ahead of the simulated time a host's wall clock is, in milliseconds. The sum wraps, so
 /// `wrapping_neg` gives the offset of a clock that is behind.
 pub type Offset = Arc<AtomicU64>;
+
+/// The simulated milliseconds during which a host's monotonic clock stands still, as in a suspended machine.
+pub type Standstill = Arc<Mutex<Range<u64>>>;
 
 thread_local! {
     static READINGS: Cell<u64> = const { Cell::new(0) };
@@ -28,12 +33,13 @@ pub fn readings() -> u64 {
 pub struct SimClock {
     start: tokio::time::Instant,
     offset: Offset,
+    pub standstill: Standstill,
 }
 
 impl SimClock {
     /// Clocks that start now.
     pub fn new(offset: Offset) -> SimClock {
-        SimClock { start: tokio::time::Instant::now(), offset }
+        SimClock { start: tokio::time::Instant::now(), offset, standstill: Standstill::default() }
     }
 }
 
@@ -45,7 +51,9 @@ pub fn now_ms() -> u64 {
 impl Clock for SimClock {
     fn mono(&self) -> Mono {
         READINGS.set(readings() + 1);
-        Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
+        let Range { start, end } = *self.standstill.lock().expect("no panic while it is held");
+        let lost_ms = if start < end { now_ms().clamp(start, end) - start } else { 0 };
+        Mono(0) + self.start.elapsed().saturating_sub(Duration::from_millis(lost_ms))
     }
 
     fn wall(&self) -> WallMs {

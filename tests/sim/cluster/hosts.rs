@@ -33,7 +33,7 @@ use quoral::types::time::millis;
 use turmoil::Sim;
 
 use super::{Setup, mix};
-use crate::clock::{Offset, SimClock};
+use crate::clock::{Offset, SimClock, Standstill};
 use crate::history::Space;
 use crate::net::{Loss, SimNetwork};
 use crate::upkeep::{BRIEF, BRIEF_TTL_MS, SKEW_MS};
@@ -48,6 +48,7 @@ pub struct Host {
     pub storage: Arc<MemoryStorage>,
     /// How far its wall clock is ahead.
     pub offset: Offset,
+    pub standstill: Standstill,
     /// Whether its node was told to leave the cluster. Then the others may refuse it at a start.
     pub leaves: AtomicBool,
     /// Its node lets time pass for the volumes of histories, until the newest one has this number.
@@ -267,7 +268,9 @@ async fn live(
     host.has_exited.store(false, Ordering::Relaxed);
     *host.runtime.lock().expect("no panic while it is held") =
         Some(tokio::runtime::Handle::current().metrics());
-    let clock = Arc::new(SimClock::new(host.offset.clone()));
+    let mut clock = SimClock::new(host.offset.clone());
+    clock.standstill = host.standstill.clone();
+    let clock = Arc::new(clock);
     let network = Arc::new(SimNetwork::new(loss, mix(seed, host.id.0, life + 1_000_000)));
     let lost = host.disks.load(Ordering::Relaxed);
     let id = DiskId(mix(seed, host.id.0, lost << 32));
@@ -339,6 +342,7 @@ pub(super) fn add_host(
         id: config.node.id,
         storage,
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
+        standstill: Standstill::default(),
         leaves: AtomicBool::new(false),
         wanted_volumes: AtomicU32::new(0),
         passed_ms: AtomicU64::new(0),
