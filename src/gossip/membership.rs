@@ -560,6 +560,7 @@ impl Machine for Membership {
     fn check_invariants(&self) {
         self.view.check_invariants();
         self.rivals.check_invariants();
+        self.timers.check_invariants();
         assert!(!self.members().contains_key(&self.identity().node), "1: the own node is among its members");
         assert!(self.members().len() <= limits::GOSSIP_MEMBERS_MAX);
         match self.phase {

@@ -28,7 +28,7 @@ use rand::{RngExt, SeedableRng};
 use super::digest::{Digests, NodeState};
 use super::identity::Identity;
 use super::packet::FOCA_BYTES;
-use super::timers::{Due, Timers};
+use super::timers::Timers;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
@@ -262,7 +262,7 @@ impl Swim {
             if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
                 self.accused.insert(member_id.node);
             }
-            timers.push(now + after, Due::Foca(timer));
+            timers.schedule(now + after, timer);
         }
     }
 

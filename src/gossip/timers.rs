@@ -8,13 +8,17 @@
 //! waited for are still unread in its socket. If the timers came first, it would suspect nodes that are
 //! alive. So [`Timers::forgive`] moves the whole queue by the time that was lost. A slow node is therefore
 //! slower to accuse others (Lifeguard calls this *local health*).
+//!
+//! Invariant: each suspect has at most one timer. foca asks for another after each failed probe, and those of
+//! a suspect with a link are put off for as long as its datagrams get lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use foca::Timer;
 
 use super::identity::Identity;
+use crate::types::ids::NodeId;
 use crate::types::time::Mono;
 
 /// What should happen when a timer is due.
@@ -27,6 +31,12 @@ pub enum Due {
 }
 
 impl Due {
+    /// The member that this timer declares dead, if it is of that kind.
+    fn suspect(&self) -> Option<NodeId> {
+        let Due::Foca(Timer::ChangeSuspectToDown { member_id, .. }) = self else { return None };
+        Some(member_id.node)
+    }
+
     /// The order of timers with the same time. foca prescribes this order for its own timers (see
     /// `foca::Timer`). The regular round of the membership machine comes last.
     fn rank(&self) -> u8 {
@@ -55,6 +65,18 @@ impl Timers {
     pub fn push(&mut self, at: Mono, due: Due) {
         self.arrivals += 1;
         self.queue.insert((at, due.rank(), self.arrivals), due);
+    }
+
+    /// Adds a new timer of foca. A suspect keeps its timer, unless that is of an earlier suspicion.
+    pub fn schedule(&mut self, at: Mono, timer: Timer<Identity>) {
+        let due = Due::Foca(timer);
+        if let Some(suspect) = due.suspect() {
+            if self.queue.values().any(|queued| *queued == due) {
+                return;
+            }
+            self.queue.retain(|_, queued| queued.suspect() != Some(suspect));
+        }
+        self.push(at, due);
     }
 
     /// The time of the first timer.
@@ -93,11 +115,20 @@ impl Timers {
     pub fn clear(&mut self) {
         self.queue.clear();
     }
+
+    /// Panics if the invariant is broken.
+    pub fn check_invariants(&self) {
+        let mut suspects = BTreeSet::new();
+        for suspect in self.queue.values().filter_map(Due::suspect) {
+            assert!(suspects.insert(suspect), "the suspect {suspect} has several timers");
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::ids::Nonce;
 
     fn drained(timers: &mut Timers, now: Mono) -> Vec<Due> {
         std::iter::from_fn(|| timers.pop(now)).collect()
@@ -123,6 +154,20 @@ mod tests {
         ];
         assert_eq!(drained(&mut timers, Mono(20)), expected);
         assert_eq!(timers.next(), Some(Mono(30)));
+    }
+
+    #[test]
+    fn a_suspect_keeps_the_first_timer_of_its_latest_suspicion() {
+        let suspicion = |node, incarnation| {
+            let member_id = Identity::new(NodeId(node), ([10, 0, 0, 1], 7401).into(), Nonce(1), 1);
+            Timer::ChangeSuspectToDown { member_id, incarnation, token: 0 }
+        };
+        let mut timers = Timers::default();
+        for (at, node, incarnation) in [(10, 1, 0), (20, 2, 0), (30, 1, 1), (40, 2, 0)] {
+            timers.schedule(Mono(at), suspicion(node, incarnation));
+        }
+        assert_eq!(drained(&mut timers, Mono(30)), [suspicion(2, 0), suspicion(1, 1)].map(Due::Foca));
+        assert_eq!(timers.next(), None);
     }
 
     #[test]
