@@ -36,7 +36,7 @@ use super::tls::Tls;
 use super::transport::{Connection, Listener, Stream};
 use super::{balancer, wrong_port};
 use crate::telemetry::process::{Port, PortLabels, ProcessMetrics};
-use crate::types::limits::STRANGER_CONNECTIONS;
+use crate::types::limits::{HTTP_IDLE, LOGIN_WITHIN, STRANGER_CONNECTIONS};
 
 /// How long a port pauses after the operating system could not accept a connection. Without it, a lasting
 /// failure would keep a CPU busy.
@@ -222,7 +222,12 @@ impl BoundedListener {
 /// Reads what comes before the first request. `None` if the connection has ended, or was refused.
 async fn greet(port: Port, tls: Option<Arc<Tls>>, connection: Connection) -> Option<Connection> {
     let (mut connection, behind_balancer) = match port {
-        Port::Http | Port::Redis | Port::Dynamodb => balancer::strip_header(connection).await?,
+        // The server gets the connection only with its first bytes, so its limit for silence applies here.
+        Port::Http | Port::Redis | Port::Dynamodb if tls.is_some() => {
+            balancer::strip_header(connection, LOGIN_WITHIN).await?
+        }
+        Port::Http | Port::Dynamodb => balancer::strip_header(connection, HTTP_IDLE).await?,
+        Port::Redis => balancer::strip_header(connection, Duration::MAX).await?,
         // In gRPC each connection is a client of its own.
         Port::Client | Port::Peer => (connection, None),
     };

@@ -17,7 +17,7 @@ use crate::security::login::Transport;
 use crate::telemetry::process::Port;
 
 /// A connection that is silent for longer goes to its server, which has its own rules for idle connections.
-pub(super) const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(1);
+const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(1);
 /// The longest first line that is recognized. Longer reads bypass the buffer of this size.
 pub const FIRST_LINE_BYTES: usize = 256;
 /// For this long a refused client may go on sending. Closing with unread bytes would reset the connection, and lose the error.

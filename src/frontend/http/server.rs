@@ -92,11 +92,13 @@ pub async fn serve(mut connections: mpsc::Receiver<Connection>, routes: Arc<dyn 
 
 async fn serve_one(connection: Connection, routes: Arc<dyn Routes>, go_away: GoAway) {
     let Connection { mut stream, caller, permit } = connection;
+    // The wait for the first bytes counts too.
+    let accepted = permit.as_ref().map_or_else(Instant::now, |permit| permit.since);
     let client = Client {
         caller,
         permit: ClientPermit::new(permit),
         line: RequestLine::default(),
-        deadline: Mutex::new(Instant::now() + HTTP_IDLE),
+        deadline: Mutex::new(accepted + HTTP_IDLE),
     };
     let served = http1::Builder::new()
         .half_close(true)
