@@ -7,7 +7,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::server::Connected;
 
 use super::permit::ConnectionPermit;
+use super::resolver::Resolver;
 use crate::security::login::Caller;
 
 /// If one address of a name does not answer for this long, the next one is tried too. RFC 8305 recommends this time.
@@ -71,7 +72,8 @@ pub trait Network: Send + Sync + 'static {
     }
     /// Opens a socket for datagrams at this address.
     fn bind(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>>;
-    /// Looks up all addresses of `host:port`, in the order that the system prefers.
+    /// Looks up all addresses of `host:port`, in the order that the system prefers. If the name servers are
+    /// slow, only the first call for a name waits for them, and later ones get their last answer.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
@@ -104,7 +106,8 @@ impl Network for TcpNetwork {
     }
 
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(tokio::net::lookup_host(name).await?.collect()) })
+        static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::of_system);
+        Box::pin(RESOLVER.resolve(name))
     }
 }
 

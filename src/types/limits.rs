@@ -538,6 +538,8 @@ pub const LOG_LINES: usize = 16_384;
 /// The number of threads for work that blocks, for example long reads from the disk. Each thread may have a
 /// file open.
 pub const BLOCKING_THREADS: usize = 48;
+/// How many host names are looked up at once. Each lookup has a thread, and a socket for each name server.
+pub const LOOKUP_THREADS: usize = 32;
 /// How many reads of clients can be at the disk at once. Each has a thread, holds the record or page that it reads, and may have
 /// a file open.
 pub const READ_THREADS: usize = 64;

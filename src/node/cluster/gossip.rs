@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
-use super::speaker::{Command, Speaker, can_send, look_up, own_address};
+use super::speaker::{Command, Speaker, Told, can_send, look_up, own_address};
 use crate::gossip::digest::NodeReport;
 use crate::gossip::identity::Identity;
 use crate::gossip::membership::{Effect, Event, Liveness, Membership, Peer};
@@ -173,16 +173,19 @@ pub async fn start(
     let (report, reports) = watch::channel(None);
     let (commands, mut orders) = mpsc::channel(COMMANDS);
     let driver = async move {
+        let mut told = Told { seeds, linked: BTreeSet::new() };
         let identity = match found {
             Ok(identity) => Some(identity),
-            Err(error) => speaker.wait_for_identity(&network, bind, &*clock, error, &mut orders).await,
+            Err(error) => {
+                speaker.wait_for_identity(&network, bind, &*clock, error, &mut orders, &mut told).await
+            }
         };
         // The node stops before any other node knows it.
         let Some(identity) = identity else { return std::future::pending().await };
         let cluster = map.borrow().cluster;
         let machine = Membership::new(identity, cluster, StdRng::seed_from_u64(seed));
         members_out.send_replace(Arc::new(snapshot(&machine, Standing::Active)));
-        let driver = Driver {
+        let mut driver = Driver {
             machine,
             map,
             clock,
@@ -191,7 +194,7 @@ pub async fn start(
             network,
             own_name: speaker.advertised,
             own_lookup: None,
-            seeds: seeds.into_iter().map(|name| (name, Vec::new())).collect(),
+            seeds: told.seeds.into_iter().map(|name| (name, Vec::new())).collect(),
             members: members_out,
             standing: Standing::Active,
             alarm: None,
@@ -201,6 +204,7 @@ pub async fn start(
             losses: LogPace::default(),
             silence: LogPace::default(),
         };
+        driver.step(Event::Linked(told.linked)).await;
         driver.run(reports, orders).await;
     };
     Ok((GossipHandle { members, report, commands }, driver))

@@ -133,10 +133,11 @@ async fn a_node_waits_for_its_own_name_and_uses_the_addresses_that_fit_its_socke
     let a = boot(1, 11, &places[0], &[]).await;
     let at = places[1].address;
     let clock = Arc::new(SystemClock::default());
-    let seeds = vec![places[0].address.to_string()];
     let late = speaker(2, 12, LATE_NAME.into(), 1);
-    let started = start(places[1].clone(), clock, 2, late, map(), at, seeds).await;
+    let started = start(places[1].clone(), clock, 2, late, map(), at, Vec::new()).await;
     let (b, driver) = started.expect("it waits");
+    // What it is told meanwhile must not be lost.
+    b.look_at(vec![places[0].address.to_string()]).await;
     tokio::spawn(driver);
     assert_eq!((live(&b.members()), b.members().standing), (0, Standing::Active));
     let found = until(&a, "b joined", |m| m.is_live(NodeId(2))).await;

@@ -34,6 +34,12 @@ pub enum Command {
     Leave(oneshot::Sender<()>),
 }
 
+/// The last `LookAt` and `Linked` that came before gossip could begin. They are sent only after a change.
+pub struct Told {
+    pub seeds: Vec<String>,
+    pub linked: BTreeSet<NodeId>,
+}
+
 /// Looks up the addresses of `host:port`. Fails after two seconds.
 pub fn look_up(network: &Arc<dyn Network>, name: &str) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
     let network = network.clone();
@@ -100,6 +106,7 @@ impl Speaker {
         clock: &dyn Clock,
         mut error: io::Error,
         orders: &mut mpsc::Receiver<Command>,
+        told: &mut Told,
     ) -> Option<Identity> {
         let mut pace = LogPace::default();
         loop {
@@ -109,7 +116,9 @@ impl Speaker {
             }
             tokio::select! {
                 order = orders.recv() => match order {
-                    Some(Command::Forget(_) | Command::LookAt(_) | Command::Linked(_)) => {}
+                    Some(Command::Forget(_)) => {}
+                    Some(Command::LookAt(seeds)) => told.seeds = seeds,
+                    Some(Command::Linked(nodes)) => told.linked = nodes,
                     Some(Command::Leave(done)) => {
                         // No other node knows this one yet, so there is no message to send.
                         let _ = done.send(());

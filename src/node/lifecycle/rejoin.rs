@@ -19,7 +19,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::{join_all, select_ok};
 
 use super::error::StartError;
 use super::founding::bootstrap_map;
@@ -44,6 +44,8 @@ pub async fn place(file: &Config, env: &Env) -> Result<Config, StartError> {
     if file.bootstrap.rejoin.is_empty() {
         return Ok(config);
     }
+    // A start asks these nodes only once, and for less time than a dead name server costs.
+    join_all(contacts(file).iter().map(|contact| env.network.resolve(contact))).await;
     let must_join = match DataDir::read_identity(&file.node.data_dir) {
         Ok(identity) => {
             config.node.id = identity.node_id;
