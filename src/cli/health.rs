@@ -7,9 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
-use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::client::{Client, Cluster};
 use super::global::{Global, parse_duration};
@@ -23,6 +23,8 @@ use crate::text::escape::printable;
 const TAKES_REQUESTS: &str = "quoral.v1.Kv";
 /// The service that says the same as `/readyz`.
 const IS_READY: &str = "";
+/// The service that says whether a node has links to all other members.
+const HAS_LINKS: &str = "links";
 /// The time between two checks with `--wait`.
 const EVERY: Duration = Duration::from_secs(1);
 
@@ -35,7 +37,7 @@ const EVERY: Duration = Duration::from_secs(1);
   quoral health --all --wait 5m
   quoral health --may-stop --wait 1h && systemctl restart quoral")]
 pub struct HealthArgs {
-    /// Check that every member of the cluster is ready, as /readyz says.
+    /// Check that every member of the cluster is ready, as /readyz says, and has links to all others.
     #[arg(long)]
     all: bool,
     /// Check that the node may be stopped: all members are ready and keep their quorums, or this one is not ready anyway.
@@ -97,19 +99,27 @@ impl HealthArgs {
         }
         let status = status(client).await?;
         let mut problems = Vec::new();
+        let mut unlinked = Vec::new();
         for node in &status.nodes {
-            match is_ready(node, global).await {
-                Ok(()) => {}
+            match ready_node(node, global).await {
+                Ok(client) if self.all => {
+                    if let Err(why) = has_links(&client).await {
+                        unlinked.push(format!("{}: {why}", name_of(node)));
+                    }
+                }
+                Ok(_) => {}
                 // Clients don't find the node any more, for example because its cluster is being uninstalled.
                 Err(why)
                     if self.may_stop && node.node_id == status.answered_by && why.exit != Exit::Denied =>
                 {
                     return Ok(risk_of_stop(client, &status));
                 }
-                // A user without the right `monitor` gets no names.
-                Err(why) if node.name.is_empty() => problems.push(format!("{}: {why}", node.node_id)),
-                Err(why) => problems.push(format!("{}: {why}", node.name)),
+                Err(why) => problems.push(format!("{}: {why}", name_of(node))),
             }
+        }
+        // While a node is away, all others lack a link to it, which would only hide the cause.
+        if problems.is_empty() {
+            problems = unlinked;
         }
         if self.may_stop && !status.stop_obstacle.is_empty() {
             problems.insert(0, printable(&status.stop_obstacle));
@@ -164,13 +174,36 @@ pub async fn is_unready(client: &Client) -> bool {
     ask(client, IS_READY, "").await.is_err_and(|error| error.exit != Exit::Denied)
 }
 
-async fn is_ready(node: &proto::NodeStatus, global: &Global) -> Result<(), CliError> {
+/// A user without the right `monitor` gets no names.
+fn name_of(node: &proto::NodeStatus) -> &str {
+    if node.name.is_empty() { &node.node_id } else { &node.name }
+}
+
+/// A client of this node, if it is ready.
+async fn ready_node(node: &proto::NodeStatus, global: &Global) -> Result<Client, CliError> {
     if node.client_address.is_empty() {
         return Err(CliError::error("its address for clients is not known yet"));
     }
     let address = std::slice::from_ref(&node.client_address);
     let client = Client::connect(address, global.timeout(), &global.access()?)?;
-    ask(&client, IS_READY, "it is not ready; its /readyz says why").await
+    ask(&client, IS_READY, "it is not ready; its /readyz says why").await?;
+    Ok(client)
+}
+
+async fn has_links(client: &Client) -> Result<(), CliError> {
+    let check = |channel, _| async move {
+        match HealthClient::new(channel).check(HealthCheckRequest { service: HAS_LINKS.into() }).await {
+            // A node of an older release does not tell, and must not hold up a rolling upgrade.
+            Err(status) if status.code() == tonic::Code::NotFound => {
+                Ok(tonic::Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
+            }
+            answer => answer,
+        }
+    };
+    if client.call(Op::Read, check).await?.status() == ServingStatus::Serving {
+        return Ok(());
+    }
+    Err(CliError::error("it lacks links to other nodes; `quoral status` at that node says why"))
 }
 
 /// Asks for the health of a service. `otherwise` is the error for a node that answers, and does not serve.

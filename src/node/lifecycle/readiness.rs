@@ -19,7 +19,7 @@ use crate::node::cluster::maps::Maps;
 use crate::node::host::env::Env;
 use crate::node::host::progress::Progress;
 use crate::node::peers::hello::HAS_LEFT;
-use crate::node::peers::links::Links;
+use crate::node::peers::links::{Contact, Links};
 use crate::node::store::disks::{Disks, READY_BUT_FULL};
 use crate::replica::partition_copies::PartitionCopies;
 use crate::telemetry::metrics::Metrics;
@@ -28,6 +28,9 @@ use crate::telemetry::metrics::Metrics;
 pub const REFILLING: &str = "refilling: it has lost its disk";
 /// What a stranger reads in place of the names and addresses of nodes.
 const SEE_MORE: &str = "Its log says more, and so does this check with a login";
+/// The service of the health protocol that says whether this node has links to all other members. That is no
+/// part of being ready, or one dead node would make all others unready.
+pub const HAS_LINKS: &str = "links";
 /// How often a node looks whether its copies are complete. Damage can change that at any time.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
@@ -84,6 +87,15 @@ impl Ready {
         self.maps.committer.with_copies(PartitionCopies::has_gaps).then(|| why.into())
     }
 
+    /// Whether each other member has accepted the last attempt to connect to it.
+    fn has_links(&self) -> bool {
+        let map = self.maps.current();
+        let contacts = self.links.contacts();
+        let contacts = contacts.borrow();
+        let mut others = map.layout.members.iter().filter(|member| member.id != self.maps.me);
+        others.all(|other| contacts.get(&other.id) == Some(&Contact::Accepted))
+    }
+
     fn progress(&self) -> Progress {
         if let Serving::StandBy(why) = &*self.serving.borrow() {
             return Progress::Ready(format!("standing by: {why}"));
@@ -91,19 +103,26 @@ impl Ready {
         self.ready(Reader::User).map_or_else(Progress::NotReady, Progress::Ready)
     }
 
-    /// Keeps the service `""` of the health protocol and the progress in `env` up to date, for as long as the node runs.
+    /// Keeps the services `""` and [`HAS_LINKS`] of the health protocol and the progress in `env` up to date,
+    /// for as long as the node runs.
     pub async fn publish(self: Arc<Ready>, health: HealthReporter, env: Env) {
         let mut serving = self.serving.clone();
         let mut unreached = self.unreached.clone();
         let mut maps = self.maps.watch();
         let mut contacts = self.links.contacts();
         let mut was_ready = false;
+        let mut had_links = false;
         loop {
             let progress = self.progress();
             let is_ready = matches!(progress, Progress::Ready(_));
-            if std::mem::replace(&mut was_ready, is_ready) != is_ready {
-                let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-                health.set_service_status("", status).await;
+            let has_links = self.has_links();
+            for (service, before, now) in
+                [(HAS_LINKS, &mut had_links, has_links), ("", &mut was_ready, is_ready)]
+            {
+                if std::mem::replace(before, now) != now {
+                    let status = if now { ServingStatus::Serving } else { ServingStatus::NotServing };
+                    health.set_service_status(service, status).await;
+                }
             }
             env.tell(progress);
             // Gossip would bring the map too, but later.

@@ -12,7 +12,7 @@ use tonic_health::server::HealthReporter;
 use tower::util::MapResponse;
 
 use super::error::StartError;
-use super::readiness::Ready;
+use super::readiness::{HAS_LINKS, Ready};
 use crate::frontend::admission::CallAdmission;
 use crate::frontend::grpc::goaway::GoAway;
 use crate::frontend::grpc::http2::{self, KeepAlive, Services};
@@ -169,7 +169,7 @@ pub async fn serve(
     [client_health, peer_health]: &[HealthReporter; 2],
     tasks: &Tasks,
 ) {
-    for name in server::SERVICES.into_iter().chain([""]) {
+    for name in server::SERVICES.into_iter().chain(["", HAS_LINKS]) {
         client_health.set_service_status(name, ServingStatus::NotServing).await;
     }
     peer_health.set_service_status(service::SERVICE, ServingStatus::Serving).await;
