@@ -36,8 +36,8 @@ security:
   names: []
   # A Secret with tls.crt and tls.key, as cert-manager makes it, for the client and HTTP ports. It is mounted as /etc/quoral-tls.
   certificateSecret: ""
-  # An image whose entry point is kubectl. It stores the key that the chart makes, so it sees that key. The default is
-  # rancher/kubectl:v1.33.5.
+  # An image whose entry point is kubectl. It stores the key that the chart makes, so it sees that key. Hooks also check and set the
+  # number of pods with it. The default is rancher/kubectl:v1.33.5.
   kubectlImage: ""
 
 # To change these later, follow docs/kubernetes.md#growing-a-volume.

@@ -2,14 +2,26 @@
 # What the chart accepts and refuses. These tests have no machines, so no node runs.
 : "${chart:?}"
 
-# Enters the namespace $1, and lets all its hooks pass at once.
+# Does the work of the hook pod $1 if it begins with `kubectl scale`, with the rights of its account.
+run_scale_hook() {
+  local words
+  read -ra words <<< "$(field "pod/$1" '.metadata.namespace} {.spec.containers[0].args[*]')"
+  [ "${words[1]:-}" != scale ] || kubectl --as "system:serviceaccount:${words[0]}:$1" "${words[@]:1}"
+}
+
+# Enters the namespace $1, and lets all its other hooks pass at once.
 enter_without_pods() {
-  local pod hook
+  local pod hook phase
   enter "$1"
   kubectl get pods --field-selector status.phase=Pending --watch --no-headers \
     --output 'custom-columns=X:.metadata.name,X:.metadata.annotations.helm\.sh/hook' |
     while read -r pod hook; do
-      [ "$hook" = '<none>' ] || kubectl patch pod "$pod" --subresource status --patch '{"status":{"phase":"Succeeded"}}' || true
+      # The watch also names a pod that has ended.
+      if [ "$hook" = '<none>' ] || [ "$(field "pod/$pod" .status.phase)" != Pending ]; then
+        continue
+      fi
+      run_scale_hook "$pod" && phase=Succeeded || phase=Failed
+      kubectl patch pod "$pod" --subresource status --patch "{\"status\":{\"phase\":\"$phase\"}}" || true
     done >/dev/null 2>&1 &
 }
 
@@ -127,6 +139,48 @@ test_an_installation_is_secure_and_an_upgrade_keeps_the_mode() {
     helm_does upgrade quoral "$chart" --set automatic=true
     expect_mode "$mode"
   done
+}
+
+test_helm_and_kubectl_scale_take_turns() {
+  local reuse=(upgrade quoral "$chart" --reuse-values)
+  enter_without_pods turns
+  helm_does install quoral "$chart" --set security.mode=off
+  helm_does "${reuse[@]}" --set config.log.level=debug
+  kubectl scale statefulset quoral --replicas 5 >/dev/null
+  # Both revisions have three pods.
+  helm_refuses quoral-rollback rollback quoral 1
+  kubectl delete secret --selector owner=helm,name=quoral,status=pending-rollback >/dev/null
+
+  helm get values quoral --revision 1 --output yaml > values.yaml
+  helm_does upgrade quoral "$chart" --reset-values --values values.yaml
+  expect "$(field statefulset/quoral .spec.replicas) $(field configmap/quoral .data | grep -c debug)" "5 0"
+  helm_does "${reuse[@]}" --set replicas=6
+  expect "$(field statefulset/quoral .spec.replicas)" 6
+  kubectl scale statefulset quoral --replicas 8 >/dev/null
+  helm_refuses "replicas is still 6, but the StatefulSet was scaled to 8 pods" "${reuse[@]}"
+  helm_does "${reuse[@]}" --set replicas=
+  expect "$(field statefulset/quoral .spec.replicas)" 8
+  kubectl scale statefulset quoral --replicas 3 >/dev/null
+  helm_does rollback quoral 2
+  expect "$(field statefulset/quoral .spec.replicas) $(field configmap/quoral .data | grep -c debug)" "3 1"
+}
+
+test_a_scaled_release_of_the_chart_of_0_5_is_upgraded_and_rolled_back() {
+  local old_chart
+  if ! old_chart=$(chart_of 6074a9ad); then
+    echo "SKIPPED: upgrades from the Helm chart of 0.5.0: this clone lacks its commit"
+    return
+  fi
+  enter_without_pods scaled
+  helm_does install quoral "$old_chart"
+  kubectl scale statefulset quoral --replicas 5 >/dev/null
+  helm_refuses "replicas is still 3" upgrade quoral "$chart" --set replicas=3
+  helm_does upgrade quoral "$old_chart"
+  helm_does upgrade quoral "$chart"
+  helm_does rollback quoral 2
+  expect "$(field statefulset/quoral .spec.replicas)" 5
+  helm_does upgrade quoral "$chart" --set replicas=6
+  expect "$(field statefulset/quoral .spec.replicas)" 6
 }
 
 test_pods_keep_their_key() {

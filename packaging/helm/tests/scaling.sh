@@ -18,6 +18,20 @@ test_the_cluster_follows_kubectl_scale() {
   expect_no_crash
 }
 
+test_helm_scales_and_rolls_back_after_kubectl_scale() {
+  machines a
+  helm_does install quoral "$chart" --set "$few,config.cluster.gather_ms=5s" --wait
+  quoral put greeting hello >/dev/null
+  scale_to 4
+  helm_refuses "Expected replicas to be 3, was 4" rollback quoral 1
+  kubectl delete secret --selector owner=helm,name=quoral,status=pending-rollback >/dev/null
+  upgrade --set replicas=3
+  await has_members 3
+  await_rollout
+  helm_does rollback quoral 1
+  await_rollout
+}
+
 test_no_scale_leaves_a_pod_stuck() {
   local old
   machines a

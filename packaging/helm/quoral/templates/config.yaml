@@ -7,8 +7,13 @@
 {{- end }}
 {{- $mode := include "quoral.mode" . | default "off" }}
 {{- $isAutomatic := include "quoral.isAutomatic" . }}
-{{- /* `kubectl scale` adds pods without asking Helm, so their files must be there already. */}}
-{{- $files := max $first $replicas (empty $isAutomatic | ternary 0 100) | int }}
+{{- /*
+`kubectl scale` adds pods without asking Helm, so their files must be there already. These spare files get only the room that is left.
+A ConfigMap takes 1 MiB. The output of `helm template` may go to `kubectl apply`, which copies it into an annotation of at most 256 KiB.
+*/}}
+{{- $needed := max $first $replicas }}
+{{- $files := max $needed (empty $isAutomatic | ternary 0 100) | int }}
+{{- $room := include "quoral.canAsk" . | empty | ternary 250000 1000000 }}
 {{- $prefix := include "quoral.idPrefix" . }}
 apiVersion: v1
 kind: ConfigMap
@@ -24,6 +29,11 @@ metadata:
     {{- end }}
 data:
   {{- range $number := until $files }}
-  {{ $name }}-{{ $number }}.toml: |
-    {{- include "quoral.file" (list $ $number $files) | nindent 4 }}
+  {{- $key := printf "%s-%d.toml" $name $number }}
+  {{- $file := include "quoral.file" (list $ $number $files) }}
+  {{- $room = dict $key $file | toJson | len | sub $room }}
+  {{- if or (lt $number $needed) (ge $room 0) }}
+  {{ $key }}: |
+    {{- $file | nindent 4 }}
+  {{- end }}
   {{- end }}

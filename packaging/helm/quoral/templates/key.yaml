@@ -60,7 +60,7 @@ spec:
           mountPath: /new
   containers:
     - name: store
-      image: {{ .Values.security.kubectlImage | default "rancher/kubectl:v1.33.5" | quote }}
+      image: {{ include "quoral.kubectlImage" . | quote }}
       args: ["create", "secret", "generic", {{ quote $secret }}, "--from-file=/new/secrets"]
       {{- include "quoral.hookContainer" . | nindent 6 }}
       volumeMounts:

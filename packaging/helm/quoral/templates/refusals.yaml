@@ -33,6 +33,16 @@ changes anything, also with `--no-hooks`. This file makes no object. upgrade.yam
   {{- end }}
 {{- end }}
 
+{{- /* A value that was not changed must not undo `kubectl scale`. The chart 0.5.0 tells only the number of its revision. */}}
+{{- $revision := lookup "v1" "ConfigMap" $namespace (printf "%s-rollback" $name) }}
+{{- $number := dig "data" dict $revision | keys | join " " | regexFind "replicas-[0-9]+" | trimPrefix "replicas-" }}
+{{- $replicas := include "quoral.replicas" . }}
+{{- $isUnchanged := eq $replicas (dig "metadata" "annotations" "quoral/replicas" $number $revision) }}
+{{- if and $isUnchanged (include "quoral.wasAutomatic" .) (gt (dig "spec" "replicas" 0 $nodes | int) (int $replicas)) }}
+  {{- $advice := printf "To keep them, add --set replicas= without a number. Otherwise first run `kubectl scale statefulset %s --replicas %s`" $name $replicas }}
+  {{- fail (printf "replicas is still %s, but the StatefulSet was scaled to %v pods. %s" $replicas $running.pods $advice) }}
+{{- end }}
+
 {{- /* The claim template, which Kubernetes does not let change. */}}
 {{- with $nodes }}
   {{- $claim := (first .spec.volumeClaimTemplates).spec }}
