@@ -201,6 +201,10 @@ pub enum Canary {
     RestIgnored,
     /// The removal of a dead node goes on after it has returned.
     ReturnIgnored,
+    /// A dead node is removed only together with all staged requests.
+    RemovalTakesAll,
+    /// The autopilot leaves a proposal in doubt with the voters.
+    VoteLeftOpen,
 }
 
 impl Canary {

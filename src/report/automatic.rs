@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use super::status::words::how_long;
 use crate::ring::automatic::Verdict;
+use crate::ring::automatic::autopilot::Verdicts;
 use crate::ring::automatic::dead::{self, Action, Step};
 use crate::ring::transition::plans::Cure;
 
 /// Empty if there is nothing to say. `rest` is what they have last done about a dead node, and for how much longer that counts.
 /// `hook_failure` is known only to the node that runs the hook.
 pub fn to_text(
-    requests: &Verdict,
-    dead: &dead::Verdict,
+    Verdicts { requests, dead }: &Verdicts,
     rest: Option<(Cure, Duration)>,
     hook_failure: Option<&str>,
 ) -> String {
     let about_dead = match dead {
         dead::Verdict::Idle | dead::Verdict::HasRested => None,
-        dead::Verdict::Waits(_, why) => Some(format!("the nodes remove no dead node for now: {why}")),
+        dead::Verdict::Waits(wait) => Some(format!("the nodes remove no dead node for now: {wait}")),
         dead::Verdict::Takes(action) => Some(of_action(action, hook_failure)),
     };
     Vec::from_iter([rest.map(of_rest), about_dead, of_requests(requests)].into_iter().flatten()).join("; ")
@@ -34,7 +34,7 @@ fn of_rest((Cure { name, removal, .. }, left): (Cure, Duration)) -> String {
 fn of_action(Action { step, name, after, .. }: &Action, hook_failure: Option<&str>) -> String {
     let what = match step {
         Step::Refill => format!("run the refill hook, to bring {name} back with an empty disk"),
-        Step::Remove => format!("remove {name}, and copy its data from the other replicas"),
+        Step::Remove(_) => format!("remove {name}, and copy its data from the other replicas"),
         Step::Abort => format!("abort their change because of {name}"),
     };
     match (after.is_zero(), hook_failure.filter(|_| *step == Step::Refill)) {
@@ -57,7 +57,7 @@ fn of_requests(verdict: &Verdict) -> Option<String> {
             "the nodes wait {} for further requests, before they commit the staged changes",
             how_long(left.as_secs() + 1)
         ),
-        Verdict::Waits(_, why) => format!("the nodes don't commit the staged changes yet: {why}"),
+        Verdict::Waits(wait) => format!("the nodes don't commit the staged changes yet: {wait}"),
         Verdict::Forgets(_) => "the nodes are about to forget a new node that does not answer".into(),
         Verdict::Commits => "the nodes are about to commit the staged changes".into(),
     })

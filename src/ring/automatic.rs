@@ -13,17 +13,22 @@
 //!    because its machine goes away anyway.
 //! 5. **It forgets a newcomer that stays silent,** which would block all other requests. If that node runs, it asks again.
 //!
-//! [`dead`] decides about nodes that stay away. All times are those of monotonic clocks, so a restart only delays an action.
+//! [`dead`] decides about nodes that stay away, and [`autopilot`] turns both verdicts into actions. All times
+//! are those of monotonic clocks, so a restart only delays an action.
 
 pub mod absence;
+pub mod autopilot;
 pub mod dead;
+mod removal;
+pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::absence::{Testimony, between};
+use self::wait::{Remedy, Rule, Wait};
 use super::history;
-use super::layout::ClusterMap;
+use super::layout::{ClusterMap, Member};
 use super::served::{Handicaps, Working};
 use super::transition::plans::{Hold, StagedChange};
 use super::transition::room::KnownDisks;
@@ -55,33 +60,6 @@ pub struct Facts {
     pub testimonies: BTreeMap<NodeId, Testimony>,
 }
 
-/// The rule that holds an action back. The last four concern only dead nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rule {
-    Person,
-    Unsettled,
-    Warning,
-    Capacity,
-    Doubt,
-    SecondNode,
-    Recent,
-}
-
-impl Rule {
-    /// Its label in the metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Rule::Person => "person",
-            Rule::Unsettled => "unsettled",
-            Rule::Warning => "warning",
-            Rule::Capacity => "capacity",
-            Rule::Doubt => "doubt",
-            Rule::SecondNode => "second_node",
-            Rule::Recent => "recent",
-        }
-    }
-}
-
 /// What happens to the requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -91,8 +69,7 @@ pub enum Verdict {
     Held(Duration),
     /// More requests may come for so much longer.
     Gathers(Duration),
-    /// The text says why, for people.
-    Waits(Rule, String),
+    Waits(Wait),
     /// This request is to be withdrawn.
     Forgets(StagedChange),
     /// All requests are to be committed.
@@ -128,11 +105,11 @@ impl Judge {
         if !plans.staged.iter().any(|staged| plans.is_request(staged)) {
             return Some(Verdict::Idle);
         }
-        if let Some(why) = person_at_work(map) {
-            return Some(Verdict::Waits(Rule::Person, why));
+        if let Some(wait) = person_at_work(map) {
+            return Some(Verdict::Waits(wait));
         }
         if plans.change.is_some() {
-            return Some(Verdict::Waits(Rule::Unsettled, "another change is in progress".into()));
+            return Some(Verdict::Waits(Wait::passing(Rule::Unsettled, "another change is in progress")));
         }
         let left = self.gathers_for.saturating_sub(between(self.staged.1, now));
         let zones = plans.staged.iter().filter(|staged| matches!(staged, StagedChange::Zone(..))).count();
@@ -145,24 +122,25 @@ impl Judge {
         if let Some(silent) = map.plans.newcomers().find(|newcomer| facts.silent.contains(&newcomer.id)) {
             return match between(self.staged.1, now) >= SILENT_FOR {
                 true => Verdict::Forgets(StagedChange::Add(silent.clone())),
-                false => Verdict::Waits(
+                false => Verdict::Waits(Wait::passing(
                     Rule::Unsettled,
                     format!("{} does not answer, and is forgotten if that lasts", silent.name),
-                ),
+                )),
             };
         }
         let next = match map.preview() {
             Ok(next) => next,
-            Err(refusal) => return Verdict::Waits(Rule::Warning, refusal.to_string()),
+            Err(refusal) => return Verdict::Waits(Wait::warning(refusal.to_string())),
         };
-        if let Some(why) = unsettled_nodes(map, facts).or_else(|| unsettled_change(map, &next, facts, None)) {
-            return Verdict::Waits(Rule::Unsettled, why);
+        if let Some(wait) = unsettled_nodes(map, facts).or_else(|| unsettled_change(map, &next, facts, None))
+        {
+            return Verdict::Waits(wait);
         }
         let mut warning = map.lacks_room(&next, &facts.disks);
         if leavers(map).next().is_none() {
             warning = warning.or_else(|| map.zone_warning(&next));
         }
-        warning.map_or(Verdict::Commits, |why| Verdict::Waits(Rule::Warning, why))
+        warning.map_or(Verdict::Commits, |why| Verdict::Waits(Wait::warning(why)))
     }
 }
 
@@ -185,22 +163,36 @@ fn leavers(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
     map.plans.staged.iter().filter_map(StagedChange::leaver)
 }
 
-/// What a person has staged, in words.
-fn person_at_work(map: &ClusterMap) -> Option<String> {
-    let staged = map.plans.staged.iter().find(|staged| !map.plans.is_request(staged))?;
-    Some(format!("{} by a person, who must commit or clear that", history::staged(map, staged)))
+fn absentees<'a>(map: &'a ClusterMap, facts: &'a Facts) -> impl Iterator<Item = &'a Member> {
+    map.layout.members.iter().filter(|member| !facts.working.contains_key(&member.id))
 }
 
-fn unsettled_nodes(map: &ClusterMap, facts: &Facts) -> Option<String> {
+/// A wait for work that ends by itself, but may need each member: a refill, hints, or a new format level.
+fn unsettled(map: &ClusterMap, facts: &Facts, why: String) -> Wait {
+    let remedy = absentees(map, facts).next().map(|member| Remedy::Start(member.name.clone()));
+    Wait { rule: Rule::Unsettled, why, remedy }
+}
+
+fn person_at_work(map: &ClusterMap) -> Option<Wait> {
+    let staged = map.plans.staged.iter().find(|staged| !map.plans.is_request(staged))?;
+    let why = format!("{} by a person, who must commit or clear that", history::staged(map, staged));
+    Some(Wait::until(Remedy::CommitOrClear, Rule::Person, why))
+}
+
+fn unsettled_nodes(map: &ClusterMap, facts: &Facts) -> Option<Wait> {
+    const UPGRADE: &str = "an upgrade is not finished";
     // A pod that is scaled away during an upgrade keeps its old release until it has left.
     let stay = facts.working.keys().filter(|node| !map.plans.lets_go(**node));
     let releases: BTreeSet<&String> = stay.filter_map(|node| facts.releases.get(node)).collect();
-    if releases.len() > 1 || !map.level.brings().automation {
-        return Some("an upgrade is not finished".into());
+    if releases.len() > 1 {
+        return Some(Wait::until(Remedy::FinishUpgrade, Rule::Unsettled, UPGRADE));
+    }
+    if !map.level.brings().automation {
+        return Some(unsettled(map, facts, UPGRADE.into()));
     }
     let lacks_data = |of: &Handicaps| of.is_refilled || !of.unreadable(|_| true).is_empty();
     let (node, _) = facts.working.iter().find(|(node, of)| lacks_data(of) || facts.damaged.contains(node))?;
-    Some(format!("{} does not have all its data yet", map.name_of(*node)))
+    Some(unsettled(map, facts, format!("{} does not have all its data yet", map.name_of(*node))))
 }
 
 /// `next` is the map that the commit would make. The `dead` node leaves without handing anything over.
@@ -209,14 +201,15 @@ fn unsettled_change(
     next: &ClusterMap,
     facts: &Facts,
     dead: Option<NodeId>,
-) -> Option<String> {
+) -> Option<Wait> {
     let leavers = || leavers(map).filter(|node| Some(*node) != dead);
     let mut working = facts.working.clone();
     working.extend(map.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
     let away = leavers().find(|node| !working.contains_key(node));
     if let Some(node) = away.or_else(|| next.obstacles(&working).into_keys().next()) {
-        return Some(format!("{} is down", map.name_of(node)));
+        let name = map.name_of(node);
+        return Some(Wait::until(Remedy::Start(name.clone()), Rule::Unsettled, format!("{name} is down")));
     }
-    let keeper = leavers().find(|node| facts.keepers.contains(node))?;
-    Some(format!("{} keeps hints that may be the only copies of writes", map.name_of(keeper)))
+    let keeper = map.name_of(leavers().find(|node| facts.keepers.contains(node))?);
+    Some(unsettled(map, facts, format!("{keeper} keeps hints that may be the only copies of writes")))
 }

@@ -14,7 +14,7 @@ use super::transition::assignment::Owner;
 use super::transition::quorum::Quorum;
 use super::transition::tables::Table;
 use crate::types::ids::{KeyspaceId, NodeId, PartitionId};
-use crate::types::policy::{Conflicts, Keyspace};
+use crate::types::policy::{Conflicts, Keyspace, is_kept_name};
 
 /// What clients of one keyspace can't do, if they use its own `r` and `w`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,7 +219,8 @@ impl<'a> Group<'a> {
 }
 
 impl ClusterMap {
-    /// The same as [`ClusterMap::served`], and what is lacking because of damage (see [`Situation::with_damage`]).
+    /// What clients can't do: the same as [`ClusterMap::served`], and what is lacking because of damage (see
+    /// [`Situation::with_damage`]). A kept keyspace has no clients, so nothing fails in it.
     pub fn served_with_damage(
         &self,
         situation: &Situation,
@@ -227,11 +228,14 @@ impl ClusterMap {
         damaged: &BTreeMap<NodeId, Gaps>,
     ) -> Vec<Served> {
         let mut served = self.served(situation, from);
-        if damaged.values().all(Gaps::is_empty) {
-            return served;
+        if !damaged.values().all(Gaps::is_empty) {
+            let with_damage = self.served(&situation.clone().with_damage(damaged), from);
+            for (of, worse) in served.iter_mut().zip(with_damage) {
+                of.damaged = worse.unreadable - of.unreadable;
+            }
         }
-        for (of, worse) in served.iter_mut().zip(self.served(&situation.clone().with_damage(damaged), from)) {
-            of.damaged = worse.unreadable - of.unreadable;
+        for of in served.iter_mut().filter(|of| is_kept_name(&of.keyspace)) {
+            (of.unreadable, of.unwritable, of.damaged) = (0, 0, 0);
         }
         served
     }

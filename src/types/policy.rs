@@ -170,6 +170,10 @@ pub fn kept_name(id: KeyspaceId, name: &str) -> String {
     format!("{KEPT_PREFIX}{}-{name}", id.0)
 }
 
+pub fn is_kept_name(name: &str) -> bool {
+    name.starts_with(KEPT_PREFIX)
+}
+
 /// The name with which a keyspace was created. It differs only for a kept one.
 pub fn first_name(name: &str) -> &str {
     name.strip_prefix(KEPT_PREFIX).and_then(|rest| rest.split_once('-')).map_or(name, |(_, first)| first)
@@ -183,7 +187,7 @@ impl Keyspace {
 
     /// Whether it was dropped, and its records are kept for restores.
     pub fn is_kept(&self) -> bool {
-        self.name.starts_with(KEPT_PREFIX)
+        is_kept_name(&self.name)
     }
 
     pub fn is_ledger(&self) -> bool {

@@ -267,7 +267,8 @@ fn a_removal_whose_proposal_has_failed_is_decided_at_once() {
     assert_eq!(scene.cluster.newest_map().plans.automation.cure, None);
     scene.cluster.heal();
     crate::owners::step_until(&mut scene.cluster, "the abort", 30_000, |cluster| {
-        cluster.newest_map().plans.automation.cure.is_some() && is_over(cluster)
+        cluster.newest_map().plans.automation.own_change.is_some() && is_over(cluster)
     });
+    assert_eq!(scene.cluster.newest_map().plans.automation.cure, None, "an aborted removal is forgotten");
     assert_eq!(scene.cluster.newest_map().layout.members.len(), 4);
 }

@@ -8,6 +8,7 @@ use crate::cli::columns::{self, WIDTH};
 use crate::proto;
 use crate::report::status::json::{change_json, moves_json, obstacles_json};
 use crate::report::status::words::full_disk;
+use crate::types::policy::{first_name, is_kept_name};
 
 pub fn to_json(plan: &proto::PlanResponse) -> Value {
     let staged = |staged: &proto::StagedChange| {
@@ -67,6 +68,14 @@ fn keyspaces_text(of: &proto::Obstacle) -> String {
         let proto::KeyspaceInfo { name, n, r, w, .. } = keyspace;
         let majority = n / 2 + 1;
         let node = &of.name;
+        if is_kept_name(name) {
+            let name = first_name(name);
+            let why = format!(
+                "The dropped keyspace {name} has no other replica of what {node} holds. If you won't \
+                 restore it, this lets the change continue:"
+            );
+            return columns::wrap(WIDTH, &why) + &format!("  quoral history discard {name} --ended --yes\n");
+        }
         if *n == 1 {
             return columns::wrap(
                 WIDTH,
@@ -324,6 +333,9 @@ mod tests {
         let text = change(1, 0, vec![proto::Obstacle { keyspaces: vec![events], ..waits(0, 3) }]);
         assert!(text.replace("\n  ", " ").contains("only n5 has are lost"), "{text}");
         assert!(text.contains("\n  quoral keyspace update events --r 2 --w 2\n"), "{text}");
+        let kept = proto::KeyspaceInfo { name: "@dropped-2-cache".into(), n: 1, ..Default::default() };
+        let text = change(1, 0, vec![proto::Obstacle { keyspaces: vec![kept], ..waits(0, 3) }]);
+        assert!(text.contains("\n  quoral history discard cache --ended --yes\n"), "{text}");
         let text = change(1, 0, vec![proto::Obstacle { refilled: true, ..waits(1, 0) }]);
         assert!(text.contains("n5 is refilled after") && !text.contains("Start such"), "{text}");
         let full = proto::Obstacle { name: "n4".into(), disk_percent: 86, ..Default::default() };

@@ -64,7 +64,7 @@ use crate::node::service::peers::{Peers, answer_ahead};
 use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
-use crate::node::service::{absences, automatic, judges};
+use crate::node::service::{absences, automatic};
 use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
@@ -268,7 +268,7 @@ impl Node {
             redis_address: config.redis.advertise.clone(),
             unreached: unreached.subscribe(),
             upgrade: upgrade.subscribe(),
-            judges: judges::Judges::of(&config.cluster),
+            autopilot: automatic::autopilot(&config.cluster, &core.maps),
             env: core.env.clone(),
         });
         let is_admitted = Arc::new(AtomicBool::new(false));
@@ -374,10 +374,8 @@ impl Node {
             catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
         );
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
-        if config.cluster.automatic {
-            let task =
-                automatic::run(node.service.clone(), config.cluster.clone(), node.admission.subscribe());
-            node.tasks.spawn("automatic", task);
+        if let Some(parts) = automatic::AutopilotParts::of(&node.service, &config.cluster) {
+            node.tasks.spawn("automatic", parts.run(node.admission.subscribe()));
         }
         if config.cluster.dead_after().is_some() {
             node.tasks.spawn("absences", absences::watch(node.service.clone()));

@@ -1,40 +1,70 @@
-//! Carries out what `src/ring/automatic.rs` and `src/ring/automatic/dead.rs` decide, if `cluster.automatic` is set. It also makes this
-//! node's own requests.
+//! Drives the autopilot (`src/ring/automatic/autopilot.rs`), if `cluster.automatic` is set.
 //!
-//! Each node keeps the times that the rules need, but only the one that [leads](crate::node::cluster::maps::Maps::leads) acts.
-//! The others ask for the facts only when an operator wants to see the verdicts.
+//! Only the node that [leads](Maps::leads) asks the others for the facts in its rounds. The others do that
+//! only when an operator wants to see the verdicts.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::changes::describe_edit;
 use super::clients::NodeService;
-use super::judges::Judges;
+use crate::machine::Machine;
+use crate::net::transport::BoxFuture;
+use crate::node::cluster::decrees::EditFailure;
+use crate::node::cluster::maps::Maps;
 use crate::node::config::ClusterConfig;
+use crate::node::host::env::Env;
 use crate::node::host::hook;
+use crate::node::peers::links::Links;
 use crate::report::automatic::to_text;
-use crate::ring::automatic::dead::{self, Action, Step};
-use crate::ring::automatic::{Facts, Rule, Verdict};
+use crate::ring::automatic::autopilot::{Autopilot, Effect, Event, Look, Outcome, Pause, Settings, Verdicts};
+use crate::ring::automatic::wait::Rule;
+use crate::ring::automatic::{Facts, Verdict, dead};
 use crate::ring::layout::ClusterMap;
-use crate::ring::transition::requests::leave_of;
-use crate::ring::transition::staging::{ClusterEdit, OwnEdit};
+use crate::ring::transition::staging::ClusterEdit;
 use crate::rpc::messages::hello::Release;
 use crate::rpc::messages::status::Standing;
-use crate::types::ids::{MapVersion, NodeId};
-use crate::types::time::Mono;
+use crate::telemetry::metrics::Metrics;
+use crate::types::ids::MapVersion;
 
-/// How often the judges are asked.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// The facts come from all members, so a large cluster pauses for this long for each of them.
-const PAUSE_PER_MEMBER: Duration = Duration::from_millis(200);
 const HOOK_WITHIN: Duration = Duration::from_secs(60);
-/// The pause after a hook has failed.
-const HOOK_AGAIN: Duration = Duration::from_secs(10);
+
+/// The machine that the task and the calls of operators share. `None` unless `cluster.automatic` is set.
+pub fn autopilot(config: &ClusterConfig, maps: &Maps) -> Option<Arc<Mutex<Autopilot>>> {
+    let settings = Settings {
+        me: maps.me,
+        zone: config.zone().map(str::to_owned),
+        gathers_for: config.gathers_for(),
+        dead_after: config.dead_after(),
+        has_hook: !config.refill_hook.is_empty(),
+    };
+    config.automatic.then(|| Arc::new(Mutex::new(Autopilot::new(settings, &maps.current()))))
+}
+
+/// Tells the autopilot how the other members are.
+trait Observer: Send + Sync {
+    fn misses_a_node(&self) -> bool;
+
+    /// Asks all members.
+    fn facts<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Facts>;
+}
+
+impl Observer for NodeService {
+    fn misses_a_node(&self) -> bool {
+        !self.standing.absences.lock().is_empty()
+    }
+
+    fn facts<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Facts> {
+        Box::pin(self.gather_facts(map))
+    }
+}
 
 impl NodeService {
-    async fn facts(&self, map: &ClusterMap) -> Facts {
+    async fn gather_facts(&self, map: &ClusterMap) -> Facts {
         let ((observed, standing), silent) = tokio::join!(self.observe_all(map), self.probe_newcomers(map));
         let members = || map.layout.members.iter().map(|member| member.id);
         let release_of = |node| match node == self.me() {
@@ -62,52 +92,133 @@ impl NodeService {
         }
     }
 
-    /// A verdict is `None` if it needs the facts.
-    fn verdicts_by_map(&self, judges: &Judges, map: &ClusterMap) -> (Option<Verdict>, Option<dead::Verdict>) {
-        let now = self.coordinator.clock.mono();
-        let misses_a_node = !self.standing.absences.lock().is_empty();
-        let dead = match &judges.dead {
-            Some(judge) => judge.lock().by_map(now, map, misses_a_node),
-            None => Some(dead::Verdict::Idle),
-        };
-        (judges.requests.lock().by_map(now, map), dead)
-    }
-
-    async fn verdicts(&self, judges: &Judges, map: &ClusterMap) -> (Verdict, dead::Verdict) {
-        let (requests, dead) = match self.verdicts_by_map(judges, map) {
-            (Some(requests), Some(dead)) => return (requests, dead),
-            open => open,
-        };
-        let facts = self.facts(map).await;
-        let now = self.coordinator.clock.mono();
-        let dead = dead.or_else(|| Some(judges.dead.as_ref()?.lock().by_facts(map, &facts)));
-        let requests = requests.unwrap_or_else(|| judges.requests.lock().by_facts(now, map, &facts));
-        (requests, dead.unwrap_or(dead::Verdict::Idle))
-    }
-
     /// What the nodes will do by themselves, for people. Empty if they will do nothing.
     pub(super) async fn automatic_text(&self) -> String {
         let map = self.maps.current();
         // A node that has left is told nothing any more.
-        let (Some(judges), Some(_)) = (&self.judges, map.member(self.me())) else { return String::new() };
-        let (requests, dead) = self.verdicts(judges, &map).await;
-        let rest = judges.dead.as_ref().and_then(|judge| judge.lock().rest(self.coordinator.clock.mono()));
-        to_text(&requests, &dead, rest, judges.hook_failure.lock().as_deref())
+        let (Some(autopilot), Some(_)) = (&self.autopilot, map.member(self.me())) else {
+            return String::new();
+        };
+        let now = || self.coordinator.clock.mono();
+        let misses_a_node = self.misses_a_node();
+        let by_map = autopilot.lock().by_map(now(), &map, misses_a_node);
+        let verdicts = match by_map {
+            Some(verdicts) => verdicts,
+            None => {
+                let facts = self.gather_facts(&map).await;
+                autopilot.lock().by_facts(now(), &map, misses_a_node, &facts)
+            }
+        };
+        let autopilot = autopilot.lock();
+        to_text(&verdicts, autopilot.rest(now()), autopilot.hook_failure())
+    }
+}
+
+/// What the task `automatic` needs.
+pub struct AutopilotParts {
+    autopilot: Arc<Mutex<Autopilot>>,
+    observer: Arc<dyn Observer>,
+    maps: Arc<Maps>,
+    links: Arc<Links>,
+    metrics: Arc<Metrics>,
+    env: Env,
+    /// The refill hook, with its arguments.
+    hook: Vec<String>,
+}
+
+impl AutopilotParts {
+    /// `None` unless `cluster.automatic` is set.
+    pub fn of(node: &Arc<NodeService>, config: &ClusterConfig) -> Option<AutopilotParts> {
+        Some(AutopilotParts {
+            autopilot: node.autopilot.clone()?,
+            observer: node.clone(),
+            maps: node.maps.clone(),
+            links: node.coordinator.links.clone(),
+            metrics: node.coordinator.metrics.clone(),
+            env: node.env.clone(),
+            hook: config.refill_hook.clone(),
+        })
     }
 
-    /// Returns whether the map is as the edit wants it. A verdict holds only for the `map` that was judged.
-    async fn edit_by_itself(&self, map: &ClusterMap, edit: ClusterEdit) -> bool {
-        let is_verdict = match &edit {
-            ClusterEdit::Own(own) => !matches!(own, OwnEdit::Refilled(..)),
-            other => matches!(other, ClusterEdit::Hold(_)),
-        };
-        let if_version = is_verdict.then_some(map.version);
-        let what = describe_edit(map, &edit);
-        match self.maps.edit_cluster(&self.coordinator.links, &edit, if_version).await {
-            Ok(edited) if edited.version == map.version => {}
+    /// Like each task of a node, it never returns.
+    pub async fn run(self, mut admitted: watch::Receiver<bool>) {
+        if admitted.wait_for(|admitted| *admitted).await.is_err() {
+            return std::future::pending().await;
+        }
+        if let Some(program) = self.hook.first().filter(|program| hook::is_missing(program)) {
+            tracing::warn!(program, "cluster.refill_hook names no file, so it will fail when a node is dead");
+        }
+        let mut maps = self.maps.watch();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            let pause = self.round(&map).await;
+            if pause.ends_at_new_map {
+                let _ = tokio::time::timeout(pause.lasts, maps.changed()).await;
+            } else {
+                tokio::time::sleep(pause.lasts).await;
+            }
+        }
+    }
+
+    async fn round(&self, map: &Arc<ClusterMap>) -> Pause {
+        let mut effects = self.step(Event::Look(Look {
+            map: map.clone(),
+            leads: self.maps.leads(&self.links),
+            misses_a_node: self.observer.misses_a_node(),
+            random: self.env.random(),
+        }));
+        loop {
+            match effects.pop_front().expect("the last effect of a step asks for an event, or for a pause") {
+                Effect::Show(verdicts) => self.show(&verdicts),
+                Effect::NoteDoubt(edit) => {
+                    self.audit(format!("proposed, and may be made later: {}", describe_edit(map, &edit)));
+                }
+                Effect::NoteHookFailure { name, problem } => {
+                    tracing::warn!(
+                        node = name,
+                        problem,
+                        "the refill hook has not brought a dead node back yet"
+                    );
+                }
+                Effect::GatherFacts => {
+                    let facts = self.observer.facts(map).await;
+                    effects = self.step(Event::Facts(Box::new(facts)));
+                }
+                Effect::Propose { edit, if_version } => {
+                    let outcome = self.propose(map, &edit, if_version).await;
+                    effects = self.step(Event::Proposed(outcome));
+                }
+                Effect::RunHook { node, name, is_retry } => {
+                    if !is_retry {
+                        self.audit(format!("the refill hook is started for {name}"));
+                    }
+                    let variables = [("DEAD_NODE", &*name), ("DEAD_NODE_ID", &node.to_string())];
+                    let result = hook::run(&self.hook, &variables, HOOK_WITHIN).await;
+                    effects = self.step(Event::HookEnded(result));
+                }
+                Effect::Pause(pause) => return pause,
+            }
+        }
+    }
+
+    fn step(&self, event: Event) -> VecDeque<Effect> {
+        let mut effects = Vec::new();
+        self.autopilot.lock().checked_step(self.links.now(), event, &mut effects);
+        effects.into()
+    }
+
+    fn audit(&self, what: String) {
+        self.env.audit.by_node("change nodes", Some(what));
+    }
+
+    async fn propose(&self, map: &ClusterMap, edit: &ClusterEdit, if_version: Option<MapVersion>) -> Outcome {
+        let what = describe_edit(map, edit);
+        match self.maps.edit_cluster(&self.links, edit, if_version).await {
+            Ok(edited) if edited.version == map.version => Outcome::Made,
             Ok(_) => {
                 tracing::info!(edit = what, "the nodes have changed the cluster map by themselves");
-                self.env.audit.by_node("change nodes", Some(what));
+                self.audit(what);
+                Outcome::Made
             }
             Err(failure) => {
                 tracing::info!(
@@ -115,96 +226,17 @@ impl NodeService {
                     ?failure,
                     "an automatic change of the cluster map is tried again"
                 );
-                return false;
+                match failure {
+                    EditFailure::Refused(_) => Outcome::Refused,
+                    // The proposal may have been for a newer map than `map`, as after the upkeep of histories.
+                    EditFailure::Failed(_) => Outcome::InDoubt(self.maps.current().version),
+                }
             }
         }
-        true
-    }
-}
-
-/// The task that acts.
-struct Actor<'a> {
-    node: &'a NodeService,
-    judges: &'a Judges,
-    hook: &'a [String],
-    hook_rests_until: Mono,
-    /// An edit of this map has failed, and may still be decided.
-    undecided: Option<MapVersion>,
-}
-
-impl Actor<'_> {
-    /// Makes at most one edit, because each verdict holds only for this map. A dead node comes first.
-    async fn act(&mut self, map: &ClusterMap) {
-        let (requests, dead) = self.node.verdicts(self.judges, map).await;
-        self.show(&requests, &dead);
-        let id = self.node.env.random().max(1);
-        let for_dead = match dead {
-            dead::Verdict::Takes(Action { step, node, name, after: Duration::ZERO }) => match step {
-                Step::Refill if self.node.coordinator.clock.mono() < self.hook_rests_until => None,
-                // The hook may take so long that the other verdict is out of date afterwards.
-                Step::Refill => return self.run_hook(map, node, name).await,
-                Step::Remove => Some(OwnEdit::Remove(node, id)),
-                Step::Abort => Some(OwnEdit::Abort),
-            },
-            other => {
-                self.judges.hook_failure.lock().take();
-                (other == dead::Verdict::HasRested).then_some(OwnEdit::Rested)
-            }
-        };
-        let for_requests = match requests {
-            Verdict::Held(Duration::ZERO) => Some(ClusterEdit::Hold(Duration::ZERO)),
-            Verdict::Forgets(request) => Some(ClusterEdit::Withdraw(request)),
-            Verdict::Commits => Some(ClusterEdit::Own(OwnEdit::Commit(id))),
-            Verdict::Idle | Verdict::Gathers(_) | Verdict::Held(_) | Verdict::Waits(..) => None,
-        };
-        match for_dead.map(ClusterEdit::Own).or(for_requests) {
-            Some(edit) => self.propose(map, edit).await,
-            None => self.end_vote(map).await,
-        }
     }
 
-    async fn propose(&mut self, map: &ClusterMap, edit: ClusterEdit) {
-        let what = describe_edit(map, &edit);
-        if !self.node.edit_by_itself(map, edit).await
-            && self.undecided.replace(map.version) != Some(map.version)
-        {
-            self.node
-                .env
-                .audit
-                .by_node("change nodes", Some(format!("proposed, and may be made later: {what}")));
-        }
-    }
-
-    /// The node that has proposed an edit does this also when it no longer leads, because no other knows of it.
-    async fn end_vote(&self, map: &ClusterMap) {
-        if self.undecided == Some(map.version) {
-            self.node.edit_by_itself(map, ClusterEdit::Own(OwnEdit::Nothing)).await;
-        }
-    }
-
-    /// A failure is logged only if it differs from the last one.
-    async fn run_hook(&mut self, map: &ClusterMap, dead: NodeId, name: String) {
-        if self.judges.hook_failure.lock().is_none() {
-            self.node
-                .env
-                .audit
-                .by_node("change nodes", Some(format!("the refill hook is started for {name}")));
-        }
-        let variables = [("DEAD_NODE", &*name), ("DEAD_NODE_ID", &dead.to_string())];
-        let failure = hook::run(self.hook, &variables, HOOK_WITHIN).await.err();
-        self.hook_rests_until = self.node.coordinator.clock.mono() + HOOK_AGAIN;
-        let earlier = std::mem::replace(&mut *self.judges.hook_failure.lock(), failure.clone());
-        let Some(problem) = failure else {
-            self.node.edit_by_itself(map, ClusterEdit::Own(OwnEdit::Refilled(dead, name))).await;
-            return;
-        };
-        if earlier.as_ref() != Some(&problem) {
-            tracing::warn!(node = name, problem, "the refill hook has not brought a dead node back yet");
-        }
-    }
-
-    fn show(&self, requests: &Verdict, dead: &dead::Verdict) {
-        let metrics = &self.node.coordinator.metrics;
+    fn show(&self, Verdicts { requests, dead }: &Verdicts) {
+        let metrics = &self.metrics;
         let waits = |rule: Rule| metrics.automatic_waits.get_or_create(&[("rule", rule.name())]).set(1);
         let plans = |action, after: Duration| {
             let seconds = i64::try_from(after.as_secs()).unwrap_or(i64::MAX);
@@ -214,55 +246,14 @@ impl Actor<'_> {
         metrics.automatic_due.clear();
         match requests {
             Verdict::Held(_) => drop(waits(Rule::Person)),
-            Verdict::Waits(rule, _) => drop(waits(*rule)),
+            Verdict::Waits(wait) => drop(waits(wait.rule)),
             Verdict::Gathers(left) => drop(plans("commit", *left)),
             Verdict::Idle | Verdict::Forgets(_) | Verdict::Commits => {}
         }
         match dead {
-            dead::Verdict::Waits(rule, _) => drop(waits(*rule)),
+            dead::Verdict::Waits(wait) => drop(waits(wait.rule)),
             dead::Verdict::Takes(action) => drop(plans(action.step.name(), action.after)),
             dead::Verdict::Idle | dead::Verdict::HasRested => {}
-        }
-    }
-}
-
-/// Like each task of a node, it never returns.
-pub async fn run(node: Arc<NodeService>, config: ClusterConfig, mut admitted: watch::Receiver<bool>) {
-    let me = node.coordinator.me;
-    let mut maps = node.maps.watch();
-    // An earlier process has asked to leave, and was stopped too soon. If that is still wanted, it is asked for again.
-    let mut has_old_leave = maps.borrow().plans.is_request(&leave_of(me));
-    let (Some(judges), true) = (&node.judges, admitted.wait_for(|admitted| *admitted).await.is_ok()) else {
-        return std::future::pending().await;
-    };
-    if let Some(program) = config.refill_hook.first().filter(|program| hook::is_missing(program)) {
-        tracing::warn!(program, "cluster.refill_hook names no file, so it will fail when a node is dead");
-    }
-    let mut actor =
-        Actor { node: &node, judges, hook: &config.refill_hook, hook_rests_until: Mono(0), undecided: None };
-    loop {
-        let map = maps.borrow_and_update().clone();
-        let for_zone = config.zone().and_then(|zone| map.edit_for_zone(me, zone));
-        let verdicts = node.verdicts_by_map(judges, &map);
-        let has_own_edit = has_old_leave || for_zone.is_some();
-        if has_old_leave {
-            has_old_leave = !node.edit_by_itself(&map, ClusterEdit::Withdraw(leave_of(me))).await;
-        } else if let Some(edit) = for_zone {
-            node.edit_by_itself(&map, edit).await;
-        } else if node.maps.leads(&node.coordinator.links) {
-            actor.act(&map).await;
-        } else {
-            actor.show(&Verdict::Idle, &dead::Verdict::Idle);
-            judges.hook_failure.lock().take();
-            actor.end_vote(&map).await;
-        }
-        let members = u32::try_from(map.layout.members.len()).unwrap_or(u32::MAX);
-        match verdicts {
-            (Some(Verdict::Idle), Some(dead::Verdict::Idle)) if !has_own_edit => {
-                let _ = tokio::time::timeout(LOOK_AGAIN, maps.changed()).await;
-            }
-            (Some(_), Some(_)) => tokio::time::sleep(LOOK_AGAIN).await,
-            _ => tokio::time::sleep(LOOK_AGAIN.max(PAUSE_PER_MEMBER * members)).await,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::ring::keyspaces::KeyspaceChange;
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::IndexChange;
 use crate::ring::sites::SiteChange;
+use crate::ring::transition::plans::StagedChange;
 use crate::ring::transition::staging::{ClusterEdit, OwnEdit};
 use crate::types::error::quoted;
 
@@ -57,8 +58,8 @@ pub fn describe_keyspace_change(change: &KeyspaceChange) -> (&str, Option<String
 
 /// A commit is described by what `map` has staged.
 pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
-    let commit = |first: Option<String>| {
-        let changes = first.into_iter().chain(map.plans.staged.iter().map(|change| staged(map, change)));
+    let commit = |first: Option<String>, changes: &[StagedChange]| {
+        let changes = first.into_iter().chain(changes.iter().map(|change| staged(map, change)));
         format!("commit: {}", Vec::from_iter(changes).join(", "))
     };
     match edit {
@@ -71,9 +72,9 @@ pub fn describe_edit(map: &ClusterMap, edit: &ClusterEdit) -> String {
             Some(node) => format!("abort: {} has returned", map.name_of(node)),
             None => "abort: the change waits for a dead node".into(),
         },
-        ClusterEdit::Commit(_) | ClusterEdit::Own(OwnEdit::Commit(_)) => commit(None),
-        ClusterEdit::Own(OwnEdit::Remove(node, _)) => {
-            commit(Some(format!("the dead node {} is removed", map.name_of(*node))))
+        ClusterEdit::Commit(_) | ClusterEdit::Own(OwnEdit::Commit(_)) => commit(None, &map.plans.staged),
+        ClusterEdit::Own(OwnEdit::Remove(node, _, along)) => {
+            commit(Some(format!("the dead node {} is removed", map.name_of(*node))), along)
         }
         ClusterEdit::Own(OwnEdit::Refilled(_, name)) => format!("the refill hook has succeeded for {name}"),
         ClusterEdit::Own(OwnEdit::Nothing) => "the last automatic change was not made".into(),

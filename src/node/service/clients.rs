@@ -4,6 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::standing::OwnStanding;
@@ -27,6 +28,7 @@ use crate::node::history::History;
 use crate::node::host::env::Env;
 use crate::node::requests::Coordinator;
 use crate::node::requests::tracked::Tracked;
+use crate::ring::automatic::autopilot::Autopilot;
 use crate::ring::upgrade::Outlook;
 use crate::security::login::Caller;
 use crate::telemetry::finished::Verb;
@@ -68,7 +70,7 @@ pub struct NodeService {
     /// What the cluster waits for before it uses the formats of a newer release.
     pub upgrade: watch::Receiver<Outlook>,
     /// `None` unless `cluster.automatic` is set.
-    pub judges: Option<super::judges::Judges>,
+    pub autopilot: Option<Arc<Mutex<Autopilot>>>,
     /// Random numbers.
     pub env: Env,
 }

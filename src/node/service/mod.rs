@@ -51,7 +51,6 @@ pub mod feed;
 mod history;
 mod history_names;
 mod index;
-pub mod judges;
 mod observations;
 mod offers;
 pub mod operators;

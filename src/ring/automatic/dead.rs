@@ -1,11 +1,11 @@
 //! Decides what the cluster does by itself about a node that stays away.
 //!
 //! It refills first, and moves partitions last. After `cluster.dead_after_ms`, a hook may bring the same node back with an empty disk.
-//! After twice that time the node is made to leave, in one commit with the requests of waiting newcomers. Its id is not banned. Then
-//! the hook is due once more, so that the cluster gets its size back.
+//! After twice that time the node is made to leave, whatever other nodes have asked for (`removal.rs`). Its
+//! id is not banned. Then the hook is due once more, so that the cluster gets its size back.
 //!
-//! A removal is aborted if its node returns. Any other change that the nodes have committed themselves is aborted if it waits for a
-//! dead node.
+//! A removal is aborted if its node returns, and the map then forgets the action. Any other change that the
+//! nodes have committed themselves is aborted if it waits for a dead node.
 //!
 //! It does not act while one of these rules holds. Only rules 1 and 5 to 7 concern an abort, and rule 3 concerns only a removal.
 //! 1. **A person is at work:** there is a hold, or a staged change that no node has asked for.
@@ -20,15 +20,13 @@
 use std::time::Duration;
 
 use super::absence::{Gone, Testimony, between};
-use super::{Facts, Rule, person_at_work, unsettled_change, unsettled_nodes};
+use super::wait::{Remedy, Rule, Wait};
+use super::{Facts, absentees, person_at_work, removal, unsettled_nodes};
 use crate::canary::{self, Canary};
 use crate::ring::layout::ClusterMap;
-use crate::ring::transition::plans::Cure;
-use crate::ring::transition::requests::leave_of;
-use crate::ring::transition::room::KnownDisks;
-use crate::ring::transition::staging::{ClusterEdit, EditError};
+use crate::ring::transition::plans::{Cure, StagedChange};
 use crate::types::ids::NodeId;
-use crate::types::policy::Keyspace;
+use crate::types::policy::{Keyspace, first_name};
 use crate::types::time::Mono;
 
 /// The time of rule 8.
@@ -36,21 +34,22 @@ pub const RESTS_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// The factor of rule 7.
 const GOODBYE_FACTOR: u32 = 4;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Runs the hook.
     Refill,
-    Remove,
+    /// Removes the node, in one commit with these requests.
+    Remove(Vec<StagedChange>),
     /// Aborts the change that the nodes have committed themselves.
     Abort,
 }
 
 impl Step {
     /// Its label in the metrics.
-    pub fn name(self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Step::Refill => "refill",
-            Step::Remove => "remove",
+            Step::Remove(_) => "remove",
             Step::Abort => "abort",
         }
     }
@@ -69,15 +68,11 @@ pub struct Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Idle,
-    /// The text says why, for people.
-    Waits(Rule, String),
+    Waits(Wait),
     Takes(Action),
     /// The time of rule 8 has passed, so the record is to be taken out of the map.
     HasRested,
 }
-
-/// A rule that holds, and why.
-type Objection = (Rule, String);
 
 /// Remembers since when the map has had its record of the last action.
 #[derive(Debug, Clone)]
@@ -123,16 +118,17 @@ impl Judge {
     pub fn by_facts(&self, map: &ClusterMap, facts: &Facts) -> Verdict {
         match self.next_action(map, facts) {
             Ok(action) => action.map_or(Verdict::Idle, Verdict::Takes),
-            Err((rule, why)) => Verdict::Waits(rule, why),
+            Err(wait) => Verdict::Waits(wait),
         }
     }
 
-    fn next_action(&self, map: &ClusterMap, facts: &Facts) -> Result<Option<Action>, Objection> {
+    fn next_action(&self, map: &ClusterMap, facts: &Facts) -> Result<Option<Action>, Wait> {
         let action = |step, node, after| Ok(Some(Action { step, node, name: map.name_of(node), after }));
         if let Some(node) = map.plans.being_removed() {
             let is_back = facts.working.contains_key(&node) || facts.linked.contains(&node);
             if !is_back || !map.can_abort() || canary::is_on(Canary::ReturnIgnored) {
-                return only_absentee(map, facts).map(|_| None);
+                only_absentee(map, facts)?;
+                return blocked_change(map, facts).map_or(Ok(None), Err);
             }
             check_hold(map)?;
             return action(Step::Abort, node, Duration::ZERO);
@@ -140,34 +136,28 @@ impl Judge {
         let Some(node) = only_absentee(map, facts)? else { return Ok(None) };
         let (absent, patience) = self.times(map, node, facts)?;
         let left = patience.saturating_sub(absent);
-        if map.plans.has_own_change() && map.can_abort() && map.obstacles(&facts.working).contains_key(&node)
-        {
+        if map.plans.has_own_change() && map.can_abort() && blocked_change(map, facts).is_some() {
             check_hold(map)?;
             return action(Step::Abort, node, left);
         }
         check_person(map)?;
-        check_settled(map, facts)?;
+        check_settled(map, node, facts)?;
         check_capacity(map, facts)?;
         check_rested(map, node)?;
 
         let left_to_removal = (2 * patience).saturating_sub(absent);
-        let removal = check_removal(map, node, facts);
+        let removal = removal::plan(map, node, facts);
         let may_refill = self.has_hook && map.plans.automation.cure.is_none() && !map.plans.lets_go(node);
         if may_refill && (!left_to_removal.is_zero() || removal.is_err()) {
             return action(Step::Refill, node, left);
         }
-        removal?;
-        action(Step::Remove, node, left_to_removal)
+        action(Step::Remove(removal?), node, left_to_removal)
     }
 
     /// Rules 5 and 7. Returns for how long all members have missed the node, and how long that must be.
-    fn times(
-        &self,
-        map: &ClusterMap,
-        node: NodeId,
-        facts: &Facts,
-    ) -> Result<(Duration, Duration), Objection> {
+    fn times(&self, map: &ClusterMap, node: NodeId, facts: &Facts) -> Result<(Duration, Duration), Wait> {
         let name = map.name_of(node);
+        let doubt = |why: String| Wait::until(Remedy::Start(name.clone()), Rule::Doubt, why);
         let mut testimonies: Vec<&Testimony> = Vec::new();
         for witness in facts.working.keys() {
             match facts.testimonies.get(witness).filter(|testimony| testimony.missing == node) {
@@ -178,15 +168,12 @@ impl Judge {
                     let why = format!(
                         "{witness} still hears from {name}, misses another node too, or does not watch for dead nodes"
                     );
-                    return Err((Rule::Doubt, why));
+                    return Err(doubt(why));
                 }
             }
         }
         if testimonies.len() < 2 {
-            return Err((
-                Rule::Doubt,
-                format!("one node alone can't tell whether {name} is dead or cut off"),
-            ));
+            return Err(doubt(format!("one node alone can't tell whether {name} is dead or cut off")));
         }
         let absent = testimonies.iter().map(|testimony| testimony.lasts).min().unwrap_or_default();
         let said_goodbye = testimonies.iter().any(|testimony| testimony.gone == Gone::WithGoodbye);
@@ -195,106 +182,100 @@ impl Judge {
 }
 
 /// Rule 6.
-fn only_absentee(map: &ClusterMap, facts: &Facts) -> Result<Option<NodeId>, Objection> {
-    let mut away = map.layout.members.iter().filter(|member| !facts.working.contains_key(&member.id));
+fn only_absentee(map: &ClusterMap, facts: &Facts) -> Result<Option<NodeId>, Wait> {
+    let mut away = absentees(map, facts);
     match (away.next(), away.next()) {
         (Some(one), Some(other)) if !canary::is_on(Canary::SecondNodeIgnored) => {
-            Err((Rule::SecondNode, format!("both {} and {} are away", one.name, other.name)))
+            let why = format!("both {} and {} are away", one.name, other.name);
+            let needed = if map.plans.lets_go(one.id) { other } else { one };
+            Err(Wait::until(Remedy::Start(needed.name.clone()), Rule::SecondNode, why))
         }
         (one, _) => Ok(one.map(|member| member.id)),
     }
 }
 
-fn check_hold(map: &ClusterMap) -> Result<(), Objection> {
+fn check_hold(map: &ClusterMap) -> Result<(), Wait> {
     match map.plans.automation.hold {
-        Some(_) if !canary::is_on(Canary::PersonIgnored) => Err((Rule::Person, "there is a hold".into())),
+        Some(_) if !canary::is_on(Canary::PersonIgnored) => {
+            Err(Wait::passing(Rule::Person, "there is a hold"))
+        }
         _ => Ok(()),
     }
 }
 
 /// Rule 1.
-fn check_person(map: &ClusterMap) -> Result<(), Objection> {
+fn check_person(map: &ClusterMap) -> Result<(), Wait> {
     check_hold(map)?;
-    person_at_work(map).map_or(Ok(()), |why| Err((Rule::Person, why)))
+    person_at_work(map).map_or(Ok(()), Err)
+}
+
+/// Whether the change that goes on can't end without the one node that is away. It may also wait for a refill
+/// that needs this node.
+fn blocked_change(map: &ClusterMap, facts: &Facts) -> Option<Wait> {
+    let name = &absentees(map, facts).next()?.name;
+    let is_aborted = map.plans.change.as_ref()?.is_aborted;
+    let is_copying_blocked = !is_aborted && !map.obstacles(&facts.working).is_empty();
+    if !is_copying_blocked && map.settle_problem(&facts.working).is_none() {
+        return None;
+    }
+    let why = format!("the change in progress waits for {name}, as `quoral transfers` explains");
+    Some(Wait::until(Remedy::Start(name.clone()), Rule::Unsettled, why))
 }
 
 /// Rule 2.
-fn check_settled(map: &ClusterMap, facts: &Facts) -> Result<(), Objection> {
+fn check_settled(map: &ClusterMap, node: NodeId, facts: &Facts) -> Result<(), Wait> {
     if canary::is_on(Canary::UnsettledIgnored) {
         return Ok(());
     }
-    let change = || map.plans.change.as_ref().map(|_| "a change is in progress".into());
-    // A new copy must be compared with `Quorum::sources` owners. With a quorum of one, these are all of them.
-    let keyspace = || {
-        let keyspace = map.keyspaces.iter().find(|keyspace| keyspace.r.min(keyspace.w) < 2)?;
-        let Keyspace { name, r, w, .. } = keyspace;
-        Some(format!("keyspace {name:?} has r = {r} and w = {w}, and both must be at least 2"))
+    if map.plans.change.is_some() {
+        let passing = || Wait::passing(Rule::Unsettled, "a change is in progress");
+        return Err(blocked_change(map, facts).unwrap_or_else(passing));
+    }
+    unsettled_nodes(map, facts).or_else(|| needy_keyspace(map, node)).map_or(Ok(()), Err)
+}
+
+/// A new copy must be compared with `Quorum::sources` owners. With a quorum of one, these are all of them.
+///
+/// The nodes don't discard a dropped keyspace themselves, because the node may return, and the drop may have
+/// been a mistake. Such a keyspace is named last, when the discard lets them go on.
+fn needy_keyspace(map: &ClusterMap, node: NodeId) -> Option<Wait> {
+    let needy = map.keyspaces.iter().filter(|keyspace| keyspace.r.min(keyspace.w) < 2);
+    let keyspace = needy.min_by_key(|keyspace| keyspace.is_kept())?;
+    let Keyspace { name, n, r, w, .. } = keyspace;
+    let dead = map.name_of(node);
+    let (why, remedy) = if keyspace.is_kept() {
+        let name = first_name(name);
+        let why = format!("{dead} has the only copy of a part of the dropped keyspace {name:?}");
+        (why, Remedy::Discard(name.into()))
+    } else if *n == 1 {
+        (format!("keyspace {name:?} has no other replica of what {dead} holds"), Remedy::Start(dead))
+    } else {
+        let why = format!("keyspace {name:?} has r = {r} and w = {w}, and both must be at least 2");
+        (why, Remedy::UseMajority(name.clone(), n / 2 + 1))
     };
-    let why = change().or_else(|| unsettled_nodes(map, facts)).or_else(keyspace);
-    why.map_or(Ok(()), |why| Err((Rule::Unsettled, why)))
+    Some(Wait::until(remedy, Rule::Unsettled, why))
 }
 
 /// Rule 4.
-fn check_capacity(map: &ClusterMap, facts: &Facts) -> Result<(), Objection> {
+fn check_capacity(map: &ClusterMap, facts: &Facts) -> Result<(), Wait> {
     match facts.testimonies.iter().find(|(_, testimony)| testimony.is_strained) {
         Some((node, _)) if !canary::is_on(Canary::StrainIgnored) => {
             let why = format!("{} refuses load, slows writes or has a full disk", map.name_of(*node));
-            Err((Rule::Capacity, why))
+            Err(Wait::until(Remedy::AddCapacity, Rule::Capacity, why))
         }
         _ => Ok(()),
     }
 }
 
 /// Rule 8.
-fn check_rested(map: &ClusterMap, node: NodeId) -> Result<(), Objection> {
+fn check_rested(map: &ClusterMap, node: NodeId) -> Result<(), Wait> {
     match &map.plans.automation.cure {
         Some(cure)
             if (cure.node != node || cure.removal.is_some()) && !canary::is_on(Canary::RestIgnored) =>
         {
-            Err((Rule::Recent, format!("they have acted on {} within the last 24 hours", cure.name)))
+            let why = format!("they have acted on {} within the last 24 hours", cure.name);
+            Err(Wait::passing(Rule::Recent, why))
         }
         _ => Ok(()),
     }
-}
-
-/// Rule 3, and the part of rule 2 that depends on the plan.
-fn check_removal(map: &ClusterMap, node: NodeId, facts: &Facts) -> Result<(), Objection> {
-    if let Some(silent) = map.plans.newcomers().find(|newcomer| facts.silent.contains(&newcomer.id)) {
-        return Err((Rule::Unsettled, format!("the new node {} does not answer", silent.name)));
-    }
-    let warning = |why: String| (Rule::Warning, why);
-    let refused = |refusal| match refusal {
-        EditError::Invalid(invalid) => warning(format!("without {}, {}", map.name_of(node), invalid.problem)),
-        other => warning(other.to_string()),
-    };
-    let staged = map.edited(&ClusterEdit::Request(leave_of(node)), None);
-    let staged = staged.map_err(refused)?.unwrap_or_else(|| map.clone());
-    let next = staged.preview().map_err(refused)?;
-    if let Some(why) = unsettled_change(&staged, &next, facts, Some(node)) {
-        return Err((Rule::Unsettled, why));
-    }
-    if canary::is_on(Canary::WarningIgnored) {
-        return Ok(());
-    }
-    let disks = with_estimate(map, node, &facts.disks);
-    // Only storages in memory report no space at all.
-    let is_unknown = |receiver: &NodeId| {
-        let lacks_size = map.member(*receiver).is_some() && !disks.held.contains_key(receiver);
-        lacks_size || !(disks.space.is_empty() || disks.space.contains_key(receiver))
-    };
-    if let Some(unknown) =
-        staged.known_nodes().map(|known| known.id).filter(|id| *id != node).find(is_unknown)
-    {
-        return Err(warning(format!("the room on the disk of {} is not known", map.name_of(unknown))));
-    }
-    map.lacks_room(&next, &disks).or_else(|| map.zone_warning(&next)).map_or(Ok(()), |why| Err(warning(why)))
-}
-
-/// No member knows the size of a node that died before they started. Its partitions are probably as large as theirs.
-fn with_estimate(map: &ClusterMap, dead: NodeId, disks: &KnownDisks) -> KnownDisks {
-    let mut disks = disks.clone();
-    let known: u64 = disks.held.values().sum();
-    let share = map.ownership(dead);
-    disks.held.entry(dead).or_insert((known as f64 * share / (1.0 - share)) as u64);
-    disks
 }

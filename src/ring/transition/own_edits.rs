@@ -17,10 +17,15 @@ impl ClusterMap {
                 next = self.commit(*id)?;
                 next.plans.automation.own_change = Some(*id);
             }
-            OwnEdit::Remove(node, id) => {
+            OwnEdit::Remove(node, id, along) => {
                 let mut staged = self.clone();
                 staged.stage(&leave_of(*node))?;
+                let is_taken =
+                    |change: &StagedChange| change.leaver() == Some(*node) || along.contains(change);
+                let (taken, left): (Vec<_>, Vec<_>) = staged.plans.staged.drain(..).partition(is_taken);
+                staged.plans.staged = taken;
                 next = staged.with_own_edit(&OwnEdit::Commit(*id))?;
+                next.plans.staged = left;
                 let needs_hook = !self.plans.lets_go(*node);
                 let name = self.name_of(*node);
                 next.plans.automation.cure = Some(Cure { node: *node, name, needs_hook, removal: Some(*id) });

@@ -140,7 +140,7 @@ pub struct Cure {
     pub name: String,
     /// Whether the node was removed, and neither the hook nor anything else has brought it back since.
     pub needs_hook: bool,
-    /// The number of the change that removes it, if one was committed. That may have been aborted since.
+    /// The number of the change that removes it, if one was committed.
     pub removal: Option<u64>,
 }
 
@@ -219,9 +219,9 @@ impl Plans {
         self.staged.contains(request) || self.staged.iter().any(is_opposed)
     }
 
-    /// Notes that the hook has nothing more to do for the dead node, if `is_it` accepts its record.
-    pub(super) fn call_off_hook(&mut self, is_it: impl Fn(&Cure) -> bool) {
-        if let Some(cure) = self.automation.cure.as_mut().filter(|cure| is_it(cure)) {
+    /// Notes that the hook has nothing more to do for the node with this name.
+    pub(super) fn call_off_hook(&mut self, name: &str) {
+        if let Some(cure) = self.automation.cure.as_mut().filter(|cure| cure.name == name) {
             cure.needs_hook = false;
         }
     }

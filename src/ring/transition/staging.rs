@@ -51,8 +51,8 @@ pub enum ClusterEdit {
 pub enum OwnEdit {
     /// Commits the requests.
     Commit(u64),
-    /// Commits the requests, and the leave of this dead node.
-    Remove(NodeId, u64),
+    /// Commits the leave of this dead node, and these staged changes. The others stay staged.
+    Remove(NodeId, u64, Vec<StagedChange>),
     /// Aborts the change. Unlike an operator's abort, it sets no hold.
     Abort,
     /// Records that the hook has succeeded for the node with this id and name.
@@ -112,7 +112,8 @@ impl ClusterMap {
         if_version: Option<MapVersion>,
     ) -> Result<Option<ClusterMap>, EditError> {
         let change = self.plans.change.as_ref();
-        if let ClusterEdit::Commit(id) | ClusterEdit::Own(OwnEdit::Commit(id) | OwnEdit::Remove(_, id)) = edit
+        if let ClusterEdit::Commit(id) | ClusterEdit::Own(OwnEdit::Commit(id) | OwnEdit::Remove(_, id, _)) =
+            edit
             && change.is_some_and(|change| change.id == *id)
         {
             return Ok(None);
@@ -165,7 +166,7 @@ impl ClusterMap {
         self.plans.staged.retain(|earlier| !staged.replaces(earlier) && earlier != staged);
         self.plans.staged.push(staged.clone());
         if let StagedChange::Add(member) = staged {
-            self.plans.call_off_hook(|cure| cure.name == member.name);
+            self.plans.call_off_hook(&member.name);
         }
         Ok(())
     }
@@ -182,7 +183,8 @@ impl ClusterMap {
         }
         change.is_aborted = true;
         let (id, former) = (change.id, std::mem::take(&mut change.former));
-        self.plans.call_off_hook(|cure| cure.removal == Some(id));
+        // An aborted removal is no action: it is not reported, and the next dead node need not wait a day.
+        self.plans.automation.cure.take_if(|cure| cure.removal == Some(id));
         for member in &mut self.layout.members {
             if let Some(Former { weight, zone }) = former.get(&member.id) {
                 member.weight = *weight;

@@ -26,9 +26,10 @@ impl ClusterMap {
             let quorum = change.quorums.get(&keyspace.id);
             usize::from(quorum.map_or(keyspace.n, |quorum| quorum.n))
         };
-        let worse =
-            next.keyspaces.iter().filter(|keyspace| (left + 1..=before).contains(&replicas(keyspace)));
-        let most = worse.max_by_key(|keyspace| (!keyspace.is_internal(), replicas(keyspace)))?;
+        // An internal keyspace may have more replicas than any that is left of those it was sized for.
+        let of_users = next.keyspaces.iter().filter(|keyspace| !keyspace.is_internal());
+        let worse = of_users.filter(|keyspace| (left + 1..=before).contains(&replicas(keyspace)));
+        let most = worse.max_by_key(|keyspace| replicas(keyspace))?;
         let zones = if left == 1 { "1 zone".to_owned() } else { format!("{left} zones") };
         Some(format!(
             "{zones} would be left for the {} replicas of each key in keyspace {:?}, so a zone that fails takes several of \
@@ -58,7 +59,7 @@ impl ClusterMap {
         let quorums = self.plans.change.iter().flat_map(|change| &change.quorums);
         let needs_all = quorums.filter(|(_, quorum)| quorum.n > 1 && quorum.n == quorum.r.max(quorum.w));
         let warning = |(id, quorum): (&KeyspaceId, &Quorum)| {
-            let keyspace = self.keyspace_by_id(*id)?;
+            let keyspace = self.keyspace_by_id(*id).filter(|keyspace| !keyspace.is_kept())?;
             Some(format!(
                 "in keyspace {:?} all {} replicas of a key would have to answer, so requests fail while one of them is down",
                 keyspace.name, quorum.n

@@ -83,7 +83,7 @@ impl Script {
             }
             Verdict::Held(left) => (format!("held for {} s", left.as_secs_f64().round()), None),
             Verdict::Gathers(left) => (format!("gathers for {} s", left.as_secs_f64().round()), None),
-            Verdict::Waits(rule, why) => (format!("waits ({}): {why}", rule.name()), None),
+            Verdict::Waits(wait) => (format!("waits ({}): {wait}", wait.rule.name()), None),
             Verdict::Forgets(request) => ("forgets a newcomer".into(), Some(ClusterEdit::Withdraw(request))),
             Verdict::Commits => (
                 format!("commits {}", self.map.plans.staged.len()),

@@ -5,30 +5,39 @@
 //! `> pass 30 down=n4` lets seconds pass, in which the other members miss that node. They see `goodbye`, and the members in `hears` still
 //! have contact. `> judge` takes the facts of the last `pass` and its own, and carries out a step that is due. A hook succeeds only with
 //! `> judge works`. `> restart n2` restarts a member, and `> end` lets all partitions move. With `> end back`, the
-//! node that is removed is up meanwhile.
+//! node that is removed is up meanwhile. `> move` stops before the last step of the change.
+//! `> drop 1` creates and drops a keyspace with a history and that many replicas, and `> discard` gives it
+//! up. `> status` prints what fails for clients, and the last action.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quoral::canary::Canary;
+use quoral::ring::automatic::Facts;
 use quoral::ring::automatic::absence::{Absences, Gone, LOOK_EVERY};
 use quoral::ring::automatic::dead::{Action, Judge, Step, Verdict};
+use quoral::ring::discard::Discard;
+use quoral::ring::served::Situation;
 use quoral::ring::transition::staging::{ClusterEdit, OwnEdit};
 use quoral::types::ids::NodeId;
-use quoral::types::time::Mono;
+use quoral::types::time::{Mono, WallMs};
 
 use super::{Scripted, automatic, node, nodes, options};
-use crate::model::dead::finished;
+use crate::model::dead::{finished, moved, with_dropped};
 
-struct Script {
-    requests: automatic::Script,
+pub struct Script {
+    pub requests: automatic::Script,
     judge: Judge,
     watchers: BTreeMap<NodeId, Absences>,
-    now: Mono,
+    pub now: Mono,
     weather: Vec<String>,
 }
 
 pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
+    Box::new(script(plan))
+}
+
+pub fn script(plan: &[&str]) -> Script {
     let mut requests = automatic::script(plan);
     if let Some(w) = options(plan).get("w") {
         requests.map.keyspaces[0].w = w.parse().expect("a number");
@@ -38,7 +47,7 @@ pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
         requests.map = requests.map.with_ledger().expect("possible").expect("it is new");
     }
     let judge = Judge::new(Duration::from_secs(60), plan.contains(&"hook"));
-    Box::new(Script { requests, judge, watchers: BTreeMap::new(), now: Mono(0), weather: Vec::new() })
+    Script { requests, judge, watchers: BTreeMap::new(), now: Mono(0), weather: Vec::new() }
 }
 
 fn named(words: &[&str], key: &str) -> BTreeSet<NodeId> {
@@ -62,23 +71,46 @@ impl Script {
         self.now = self.now + Duration::from_secs(seconds);
     }
 
-    fn judge(&mut self, id: u64, words: &[&str]) -> Vec<String> {
+    pub fn misses_a_node(&self) -> bool {
+        self.watchers.get(&NodeId(1)).is_some_and(|absences| !absences.is_empty())
+    }
+
+    pub fn facts(&self, words: &[&str]) -> Facts {
         let words = Vec::from_iter(self.weather.iter().map(String::as_str).chain(words.iter().copied()));
         let mut facts = self.requests.facts(&words);
         facts.linked = named(&words, "linked");
         let testimony = |node: &NodeId| Some((*node, self.watchers.get(node)?.testimony()?));
         facts.testimonies = facts.working.keys().filter_map(testimony).collect();
+        facts
+    }
+
+    fn status(&self) -> Vec<String> {
         let map = &self.requests.map;
-        let verdict = self.judge.by_map(self.now, map, !self.watchers[&NodeId(1)].is_empty());
+        let served = map.served_with_damage(&Situation::of(self.facts(&[]).working), None, &BTreeMap::new());
+        let failing = served.iter().filter(|of| of.unreadable + of.unwritable > 0).count();
+        let last = map.plans.automation.cure.as_ref().map_or("none", |cure| &cure.name);
+        vec![format!("failing keyspaces: {failing}, staged: {}, last action: {last}", map.plans.staged.len())]
+    }
+
+    fn discard(&mut self) {
+        let wish = Discard { keyspace: "scratch".into(), only_ended: true, ends_restores: false };
+        let next = self.requests.map.with_discard(&wish, WallMs(1));
+        self.requests.map = next.expect("allowed").expect("it is new");
+    }
+
+    fn judge(&mut self, id: u64, words: &[&str]) -> Vec<String> {
+        let (facts, misses_a_node) = (self.facts(words), self.misses_a_node());
+        let map = &self.requests.map;
+        let verdict = self.judge.by_map(self.now, map, misses_a_node);
         let (said, edit) = match verdict.unwrap_or_else(|| self.judge.by_facts(map, &facts)) {
             Verdict::Idle => ("idle".into(), None),
             Verdict::HasRested => ("has rested".into(), Some(OwnEdit::Rested)),
-            Verdict::Waits(rule, why) => (format!("waits ({}): {why}", rule.name()), None),
+            Verdict::Waits(wait) => (format!("waits ({}): {wait}", wait.rule.name()), None),
             Verdict::Takes(Action { step, node, name, after: Duration::ZERO }) => {
                 let said = format!("now: {} {name}", step.name());
                 match step {
                     Step::Refill => (said, words.contains(&"works").then_some(OwnEdit::Refilled(node, name))),
-                    Step::Remove => (said, Some(OwnEdit::Remove(node, id))),
+                    Step::Remove(along) => (said, Some(OwnEdit::Remove(node, id, along))),
                     Step::Abort => (said, Some(OwnEdit::Abort)),
                 }
             }
@@ -102,6 +134,10 @@ impl Scripted for Script {
     fn feed(&mut self, now: Mono, words: &[&str]) -> Vec<String> {
         match words {
             ["pass", seconds, weather @ ..] => self.pass(seconds.parse().expect("a number"), weather),
+            ["drop", n] => self.requests.map = with_dropped(&self.requests.map, n.parse().expect("a number")),
+            ["move"] => self.requests.map = moved(&self.requests.map),
+            ["discard"] => self.discard(),
+            ["status"] => return self.status(),
             ["restart", who] => drop(self.watchers.remove(&node(who))),
             ["judge", facts @ ..] => return self.judge(now.0, facts),
             ["end", how @ ..] => return self.end(how == ["back"]),
@@ -124,6 +160,7 @@ fn a_script_misses_each_rule_for_dead_nodes_that_is_left_out() {
         (Canary::ContactIgnored, "7_the_time_is_not_up"),
         (Canary::RestIgnored, "8_it_has_acted"),
         (Canary::ReturnIgnored, "0_its_steps"),
+        (Canary::RemovalTakesAll, "9_it_does_not_wait_for_requests"),
     ];
     for (canary, name) in canaries {
         let Some(_planted) = crate::canaries::plant(canary) else { return };

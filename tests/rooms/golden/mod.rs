@@ -11,6 +11,7 @@
 
 mod acceptor;
 mod automatic;
+mod autopilot;
 mod background;
 mod cas;
 mod consent;
@@ -158,7 +159,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 53] = [
+const MACHINES: [(&str, Begin); 54] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -189,6 +190,7 @@ const MACHINES: [(&str, Begin); 53] = [
     ("founder", founding::founder),
     ("automatic", automatic::judge),
     ("dead", dead::judge),
+    ("autopilot", autopilot::autopilot),
     ("sessions", replay::sessions),
     ("proposer", cas::proposer),
     ("dispatch", dispatch::dispatch),

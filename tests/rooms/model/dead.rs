@@ -1,25 +1,38 @@
-//! Random histories of a cluster that replaces dead nodes, with the real judge, clocks of absence and cluster maps.
+//! Random histories of a cluster that heals and scales by itself, with the real autopilot, clocks of absence
+//! and cluster maps.
 //!
 //! The links, the disks and the copying belong to the model, so that ten thousand histories take minutes. `tests/sim/dead.rs` has
 //! whole nodes. Each node that thinks that it leads may act, on facts that it gathers through its own links.
 
+mod rounds;
+mod settling;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quoral::canary::Canary;
 use quoral::effort::effort;
 use quoral::ring::automatic::Facts;
 use quoral::ring::automatic::absence::{Absences, Gone, LOOK_EVERY};
-use quoral::ring::automatic::dead::{Action, Judge, Step, Verdict};
-use quoral::ring::layout::ClusterMap;
+use quoral::ring::automatic::autopilot::{Autopilot, Settings, Verdicts};
+use quoral::ring::automatic::dead::Step;
+use quoral::ring::automatic::wait::Remedy;
+use quoral::ring::histories::HistoryUpdate;
+use quoral::ring::keyspaces::KeyspaceChange;
+use quoral::ring::layout::{ClusterMap, Member, NewKeyspace};
+use quoral::ring::modes::ModesUpdate;
 use quoral::ring::preflist::homes;
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::samples;
-use quoral::ring::served::Handicaps;
+use quoral::ring::served::{Gap, Handicaps, Working};
 use quoral::ring::transition::conditions::Report;
-use quoral::ring::transition::staging::{ClusterEdit, OwnEdit};
+use quoral::ring::transition::plans::StagedChange;
+use quoral::ring::transition::requests::leave_of;
+use quoral::ring::transition::staging::ClusterEdit;
 use quoral::ring::transition::steps::Reports;
 use quoral::types::ids::{KeyspaceId, NodeId, PartitionId};
+use quoral::types::policy::Conflicts;
 use quoral::types::time::Mono;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -60,6 +73,39 @@ pub fn finished(map: &ClusterMap, down: Option<NodeId>) -> ClusterMap {
     map
 }
 
+/// The map before the last step of its change, when all partitions have moved.
+pub fn moved(map: &ClusterMap) -> ClusterMap {
+    let mut map = map.clone();
+    while map.moving_partitions() > 0 {
+        map = map.next_step(&Copied(&map, None)).expect("valid steps").expect("all nodes are up").1;
+    }
+    map
+}
+
+/// The map after the keyspace `scratch`, with a history and `n` replicas, was created and dropped.
+pub fn with_dropped(map: &ClusterMap, n: u8) -> ClusterMap {
+    let history = Some(HistoryUpdate { shards: Some(1), wanted: Some(true), ..HistoryUpdate::default() });
+    let modes = ModesUpdate { history, ..ModesUpdate::default() };
+    let scratch = NewKeyspace { n: Some(n), modes, ..NewKeyspace::with_defaults("scratch", Conflicts::Cas) };
+    let created = samples::changed(map, KeyspaceChange::Create(scratch));
+    samples::changed(&created, KeyspaceChange::Drop("scratch".into()))
+}
+
+/// Some clusters have a second keyspace that needs all its replicas.
+fn first_map(rng: &mut StdRng) -> ClusterMap {
+    let map = ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(rng.random_range(3..=6)) };
+    let (n, r, w) = match rng.random_range(0..16) {
+        0 => return with_dropped(&map, 1),
+        1 => (1, 1, 1),
+        2 => (3, 1, 3),
+        3 => (3, 2, 3),
+        _ => return map,
+    };
+    let defaults = NewKeyspace::with_defaults("second", Conflicts::Lww);
+    let second = NewKeyspace { n: Some(n), r: Some(r), w: Some(w), ..defaults };
+    samples::changed(&map, KeyspaceChange::Create(second))
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Flaw {
     /// A member could reach the node within its time.
@@ -68,6 +114,12 @@ enum Flaw {
     LostWrite,
     /// A node is dead for good and nothing else is wrong, but the cluster does not act.
     NoAction,
+    /// The cluster does not settle, although a person does all that the verdicts say.
+    Stuck,
+    /// A node has left its failed proposal with the voters.
+    OpenVote,
+    /// The map does not allow what the autopilot proposes.
+    Refused,
 }
 
 struct Node {
@@ -75,10 +127,15 @@ struct Node {
     starts: u64,
     gone: Gone,
     is_full_until: u64,
-    /// It has an empty disk, and copies its data back until then.
+    /// It has an empty disk, and copies its data back until then. Zero if it has its data.
     is_refilled_until: u64,
+    /// It asks to leave until it has left. Each other node that is no member asks to join.
+    leaves: bool,
+    /// Its hints for this member are the only copies of sloppy writes.
+    stands_in_for: Option<NodeId>,
     absences: Absences,
-    judge: Judge,
+    autopilot: Autopilot,
+    verdicts: Option<Verdicts>,
     /// When a member could last reach it, or be reached by it.
     heard: u64,
 }
@@ -86,8 +143,14 @@ struct Node {
 struct World {
     rng: StdRng,
     now: u64,
-    map: ClusterMap,
+    map: Arc<ClusterMap>,
+    /// The next map, which the voters have accepted although its proposal has failed.
+    accepted: Option<ClusterMap>,
+    /// The node whose proposal has failed last, unless it has restarted since.
+    doubter: Option<NodeId>,
     has_hook: bool,
+    /// No hook and no proposal fails any more.
+    is_calm: bool,
     nodes: BTreeMap<NodeId, Node>,
     /// Until when the first node can't connect to the second.
     cuts: BTreeMap<(NodeId, NodeId), u64>,
@@ -96,41 +159,80 @@ struct World {
     steps: Vec<Step>,
 }
 
-fn judge(has_hook: bool) -> Judge {
-    Judge::new(Duration::from_secs(DEAD_AFTER), has_hook)
+fn member(id: NodeId) -> Member {
+    let name = format!("n{}", id.0);
+    Member { id, zone: format!("z{}", id.0), weight: 1, address: format!("{name}:7401"), name }
 }
 
 impl World {
     fn new(seed: u64) -> World {
         let mut rng = StdRng::seed_from_u64(seed);
-        let map = ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(rng.random_range(3..=6)) };
+        let map = Arc::new(first_map(&mut rng));
         let has_hook = rng.random_bool(0.5);
-        let node = |id| {
-            let (absences, judge) = (Absences::default(), judge(has_hook));
-            (
-                id,
-                Node {
-                    starts: 0,
-                    gone: Gone::Silently,
-                    is_full_until: 0,
-                    is_refilled_until: 0,
-                    absences,
-                    judge,
-                    heard: 0,
-                },
-            )
-        };
-        let nodes = map.layout.members.iter().map(|member| node(member.id)).collect();
-        World {
+        let mut world = World {
             rng,
             now: 0,
             map,
+            accepted: None,
+            doubter: None,
             has_hook,
-            nodes,
+            is_calm: false,
+            nodes: BTreeMap::new(),
             cuts: BTreeMap::new(),
             writes: Vec::new(),
             steps: Vec::new(),
+        };
+        for _ in world.members() {
+            world.add_node();
         }
+        world
+    }
+
+    fn autopilot(&self, me: NodeId) -> Autopilot {
+        let settings = Settings {
+            me,
+            zone: None,
+            gathers_for: Duration::from_secs(3),
+            dead_after: Some(Duration::from_secs(DEAD_AFTER)),
+            has_hook: self.has_hook,
+        };
+        Autopilot::new(settings, &self.map)
+    }
+
+    fn add_node(&mut self) {
+        let id = NodeId(self.nodes.len() as u64 + 1);
+        let node = Node {
+            starts: 0,
+            gone: Gone::Silently,
+            is_full_until: 0,
+            is_refilled_until: 0,
+            leaves: false,
+            stands_in_for: None,
+            absences: Absences::default(),
+            autopilot: self.autopilot(id),
+            verdicts: None,
+            heard: self.now,
+        };
+        self.nodes.insert(id, node);
+    }
+
+    fn describe(&self) -> String {
+        let mut lines = vec![format!("at {} s, map {}: {:?}", self.now, self.map.version, self.map.plans)];
+        lines.push(format!("steps: {:?}", self.steps));
+        for (id, Node { leaves, verdicts, .. }) in &self.nodes {
+            let (is_member, runs) = (self.map.member(*id).is_some(), self.runs(*id));
+            let state = format!("member {is_member}, runs {runs}, refilled {}", self.is_refilled(*id));
+            lines.push(format!("n{}: {state}, leaves {leaves}, {verdicts:?}", id.0));
+        }
+        lines.join("\n")
+    }
+
+    fn mono(&self) -> Mono {
+        Mono(0) + LOOK_EVERY * self.now as u32
+    }
+
+    fn is_refilled(&self, node: NodeId) -> bool {
+        self.nodes[&node].is_refilled_until > 0
     }
 
     fn members(&self) -> Vec<NodeId> {
@@ -146,14 +248,15 @@ impl World {
     }
 
     fn node(&mut self, node: NodeId) -> &mut Node {
-        self.nodes.get_mut(&node).expect("a node of the first map")
+        self.nodes.get_mut(&node).expect("a known node")
     }
 
     fn stop(&mut self, id: NodeId, until: u64, gone: Gone) {
-        let judge = judge(self.has_hook);
+        let autopilot = self.autopilot(id);
+        self.doubter.take_if(|doubter| *doubter == id);
         let node = self.node(id);
         (node.starts, node.gone) = (node.starts.max(until), gone);
-        (node.absences, node.judge) = (Absences::default(), judge);
+        (node.absences, node.autopilot) = (Absences::default(), autopilot);
     }
 
     fn empty_disk(&mut self, node: NodeId) {
@@ -194,6 +297,53 @@ impl World {
         }
     }
 
+    /// What the machines of a cloud and their operator do meanwhile.
+    fn begin_request(&mut self) {
+        let members = self.members();
+        let id = *members.choose(&mut self.rng).expect("some");
+        match self.rng.random_range(0..12) {
+            0..=2 => self.add_node(),
+            3 => {
+                self.add_node();
+                self.ask();
+                self.stop(NodeId(self.nodes.len() as u64), u64::MAX, Gone::Silently);
+            }
+            4..=8 => self.node(id).leaves = true,
+            9 => self.edit(&ClusterEdit::Hold(Duration::from_secs(20))),
+            10 => self.edit(&ClusterEdit::Stage(StagedChange::Weight(id, 2))),
+            _ => self.edit(&ClusterEdit::Commit(self.now)),
+        }
+    }
+
+    /// A node whose leave is refused gives up, as `cluster leave --self` does.
+    fn ask(&mut self) {
+        let asks = |id: &NodeId| self.runs(*id) && self.reaches_majority(*id);
+        for id in Vec::from_iter(self.nodes.keys().copied().filter(asks)) {
+            let leaves = self.nodes[&id].leaves;
+            if !leaves && self.map.known_nodes().all(|known| known.id != id) {
+                self.edit(&ClusterEdit::Stage(StagedChange::Add(member(id))));
+            } else if leaves && self.map.member(id).is_some() && self.map.plans.change.is_none() {
+                match self.map.edited(&ClusterEdit::Request(leave_of(id)), None) {
+                    Ok(Some(next)) => _ = self.decide(next),
+                    Ok(None) => {}
+                    Err(_) => self.node(id).leaves = false,
+                }
+            }
+        }
+    }
+
+    /// Hints wait until their target is reached, or is no member any more.
+    fn hand_off(&mut self) {
+        let members = self.members();
+        for id in members.iter().copied() {
+            let is_missed = |target: &NodeId| members.contains(target) && !self.reaches(id, *target);
+            let kept = self.nodes[&id].stands_in_for.filter(is_missed);
+            let missed = members.iter().copied().find(is_missed);
+            let is_fallback = self.runs(id) && !self.is_calm && self.rng.random_bool(0.05);
+            self.node(id).stands_in_for = if is_fallback { kept.or(missed) } else { kept };
+        }
+    }
+
     fn write(&mut self) {
         let partition = PartitionId(self.rng.random_range(0..16));
         let mut owners = homes(&self.map, &self.map.keyspaces[0], partition).to_vec();
@@ -216,8 +366,8 @@ impl World {
                     false => drop(missing.insert(other, self.nodes[&other].gone)),
                 }
             }
-            let (now, node) = (self.now, self.node(me));
-            node.absences.look(Mono(0) + LOOK_EVERY * now as u32, &missing, node.is_full_until > now);
+            let (now, mono, node) = (self.now, self.mono(), self.node(me));
+            node.absences.look(mono, &missing, node.is_full_until > now);
         }
     }
 
@@ -227,37 +377,47 @@ impl World {
         for id in members
             .iter()
             .copied()
-            .filter(|id| self.nodes[id].is_refilled_until == self.now)
+            .filter(|id| (1..=self.now).contains(&self.nodes[id].is_refilled_until))
             .collect::<Vec<_>>()
         {
             if members.iter().all(|other| self.reaches(id, *other)) {
                 let owns = |partition| homes(&self.map, &self.map.keyspaces[0], partition).contains(&id);
                 self.writes.iter_mut().filter(|(at, _)| owns(*at)).for_each(|(_, disks)| disks.extend([id]));
-            } else {
-                self.node(id).is_refilled_until += 1;
+                self.node(id).is_refilled_until = 0;
             }
         }
+    }
+
+    fn handicaps(&self, node: NodeId) -> Handicaps {
+        if !self.is_refilled(node) {
+            return Handicaps::default();
+        }
+        let gap = Arc::new(Gap { unreadable: self.map.partitions.all().collect(), ..Gap::default() });
+        let gaps = self.map.keyspaces.iter().map(|keyspace| (keyspace.id, gap.clone())).collect();
+        Handicaps { is_refilled: true, gaps, ..Handicaps::default() }
     }
 
     fn facts(&self, me: NodeId) -> Facts {
         let mut facts = Facts::default();
         for id in self.members().into_iter().filter(|id| self.reaches(me, *id)) {
             let node = &self.nodes[&id];
-            facts.working.insert(
-                id,
-                Handicaps { is_refilled: node.is_refilled_until > self.now, ..Handicaps::default() },
-            );
+            facts.working.insert(id, self.handicaps(id));
             facts.disks.held.insert(id, 1);
+            if node.stands_in_for.is_some() {
+                facts.keepers.insert(id);
+            }
             facts.linked.extend(self.members().into_iter().filter(|other| self.reaches(id, *other)));
             facts.testimonies.extend(node.absences.testimony().map(|testimony| (id, testimony)));
         }
+        let newcomers = self.map.plans.newcomers().map(|newcomer| newcomer.id);
+        facts.silent = newcomers.filter(|id| !self.reaches(me, *id)).collect();
         facts
     }
 
     /// The cluster does without this disk, so a running node must have each write that is on it.
-    fn give_up(&mut self, dead: NodeId, step: Step) -> Result<(), Flaw> {
+    fn give_up(&mut self, dead: NodeId, step: &Step) -> Result<(), Flaw> {
         let Node { heard, gone, .. } = self.nodes[&dead];
-        let times = if step == Step::Remove { 2 } else { 1 } * if gone == Gone::WithGoodbye { 4 } else { 1 };
+        let times = if *step == Step::Refill { 1 } else { 2 } * if gone == Gone::WithGoodbye { 4 } else { 1 };
         if self.now - heard < times * DEAD_AFTER {
             return Err(Flaw::NotDead);
         }
@@ -268,50 +428,46 @@ impl World {
         }
     }
 
-    fn act(&mut self, me: NodeId) -> Result<(), Flaw> {
-        let (now, map, facts) = (Mono(0) + LOOK_EVERY * self.now as u32, self.map.clone(), self.facts(me));
-        let Node { judge, absences, .. } = self.node(me);
-        let verdict =
-            judge.by_map(now, &map, !absences.is_empty()).unwrap_or_else(|| judge.by_facts(&map, &facts));
-        let Verdict::Takes(Action { step, node, name, after: Duration::ZERO }) = verdict else {
-            return Ok(());
-        };
-        let is_member = map.member(node).is_some();
-        if step != Step::Abort && is_member {
-            self.give_up(node, step)?;
-        }
-        let edit = match step {
-            Step::Refill if self.rng.random_bool(0.9) => return Ok(()),
-            Step::Refill => {
-                self.empty_disk(node);
-                let back = self.now + 3;
-                (self.node(node).starts, self.node(node).is_refilled_until) = (back, back + 5);
-                OwnEdit::Refilled(node, name)
-            }
-            Step::Remove => OwnEdit::Remove(node, self.now),
-            Step::Abort => OwnEdit::Abort,
-        };
-        self.steps.push(step);
-        self.map =
-            map.edited(&ClusterEdit::Own(edit), Some(map.version)).expect("allowed").expect("a change");
-        Ok(())
-    }
-
-    /// A change ends at some time at which all nodes that stay reach each other, and have their data.
+    /// A change ends at some time at which at most one member is away, the others reach each other, and no
+    /// partition waits for a node.
     fn move_partitions(&mut self) -> Result<(), Flaw> {
-        let staying = Vec::from_iter(
-            self.members().into_iter().filter(|node| self.map.plans.being_removed() != Some(*node)),
-        );
-        let is_whole = staying.iter().all(|from| staying.iter().all(|to| self.reaches(*from, *to)));
-        let is_complete = staying.iter().all(|node| self.nodes[node].is_refilled_until < self.now);
-        if self.map.plans.change.is_some() && is_whole && is_complete && self.rng.random_bool(0.1) {
-            if self.writes.iter().any(|(_, disks)| !staying.iter().any(|node| disks.contains(node))) {
+        let Some(change) = &self.map.plans.change else { return Ok(()) };
+        let is_aborted = change.is_aborted;
+        let removed = self.map.plans.being_removed();
+        let (up, away): (Vec<NodeId>, Vec<NodeId>) =
+            self.members().into_iter().partition(|node| self.runs(*node) && removed != Some(*node));
+        let is_whole = up.iter().all(|from| up.iter().all(|to| self.reaches(*from, *to)));
+        if away.len() > 1 || !is_whole || !(self.is_calm || self.rng.random_bool(0.1)) {
+            return Ok(());
+        }
+        let working: Working = up.iter().map(|node| (*node, self.handicaps(*node))).collect();
+        if !is_aborted && !self.map.obstacles(&working).is_empty() {
+            return Ok(());
+        }
+        let down = away.first().copied().filter(|node| !self.reaches(up[0], *node));
+        let (before, next) = (self.members(), finished(&self.map, down));
+        let old_map = self.map.clone();
+        if next.plans.change.is_some() || !self.decide(next) {
+            return Ok(());
+        }
+        for (partition, disks) in &mut self.writes {
+            let owners_in =
+                |map: &ClusterMap| BTreeSet::from_iter(homes(map, &map.keyspaces[0], *partition).to_vec());
+            let owners = owners_in(&self.map);
+            if owners == owners_in(&old_map) {
+                continue;
+            }
+            if !up.iter().any(|node| disks.contains(node)) {
                 return Err(Flaw::LostWrite);
             }
-            let is_down = |node: &NodeId| !self.reaches(staying[0], *node);
-            self.map = finished(&self.map, self.map.plans.being_removed().filter(is_down));
-            for (partition, disks) in &mut self.writes {
-                *disks = homes(&self.map, &self.map.keyspaces[0], *partition).iter().copied().collect();
+            let copies = |node: &NodeId| working.get(node).is_some_and(|of| !of.is_refilled);
+            *disks = owners.into_iter().filter(|node| copies(node) || disks.contains(node)).collect();
+        }
+        // A node that is no member any more restarts on an empty disk.
+        for id in before {
+            if self.map.member(id).is_none() {
+                self.stop(id, 0, self.nodes[&id].gone);
+                self.node(id).is_refilled_until = 0;
             }
         }
         Ok(())
@@ -321,66 +477,85 @@ impl World {
         self.now += 1;
         self.refill();
         self.watch();
-        self.write();
+        self.hand_off();
+        if !self.is_calm {
+            self.write();
+        }
+        self.ask();
         for me in self.members() {
-            if self.map.voters().find(|voter| self.reaches(me, *voter)) == Some(me) {
-                self.act(me)?;
+            if self.runs(me) {
+                self.round(me)?;
             }
         }
         self.move_partitions()
     }
 }
 
-/// Returns the steps that the cluster has taken.
-fn history(seed: u64) -> Result<Vec<Step>, Flaw> {
-    let mut world = World::new(seed);
+/// Returns what a person had to do at the end.
+fn history(world: &mut World) -> Result<Vec<Remedy>, Flaw> {
     let faults_per_second = *[0.02, 0.05, 0.15].choose(&mut world.rng).expect("some");
+    let requests_per_second = *[0.0, 0.02, 0.05].choose(&mut world.rng).expect("some");
     for _ in 0..LASTS {
         if world.rng.random_bool(faults_per_second) {
             world.begin_fault();
         }
+        if world.rng.random_bool(requests_per_second) {
+            world.begin_request();
+        }
         world.second()?;
     }
-    let is_calm = |world: &World| {
-        let node = |node: &Node| node.is_full_until + 60 < world.now && node.is_refilled_until < world.now;
-        world.nodes.values().all(node) && world.cuts.values().all(|until| *until < world.now)
-    };
-    let dead = world.nodes.values().filter(|node| node.starts == u64::MAX).count();
-    let is_rest_up = world.nodes.values().all(|node| node.starts <= world.now || node.starts == u64::MAX);
-    if dead == 1 && is_rest_up && is_calm(&world) && world.nodes.len() > 3 && world.steps.is_empty() {
-        (0..10 * DEAD_AFTER).try_for_each(|_| world.second())?;
-        if world.steps.is_empty() {
-            return Err(Flaw::NoAction);
-        }
-    }
-    Ok(world.steps)
+    world.settle()
 }
 
 #[test]
-fn only_a_dead_node_is_replaced_and_no_write_is_lost() {
+fn only_a_dead_node_is_replaced_no_write_is_lost_and_each_wait_ends() {
     let _guard = canaries::keep_out();
     let histories = effort(200, 10_000);
     let mut taken = BTreeMap::new();
+    let mut needed = BTreeMap::new();
+    let mut flaws = Vec::new();
     for seed in 0..histories {
-        for step in history(seed).unwrap_or_else(|flaw| panic!("seed {seed}: {flaw:?}")) {
+        let mut world = World::new(seed);
+        let remedies = history(&mut world).unwrap_or_else(|flaw| {
+            flaws.push(format!("seed {seed}: {flaw:?}\n{}", world.describe()));
+            Vec::new()
+        });
+        for step in world.steps {
             *taken.entry(step.name()).or_insert(0) += 1;
         }
+        for remedy in remedies {
+            let kind: String = format!("{remedy:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+            *needed.entry(kind).or_insert(0) += 1;
+        }
     }
-    println!("{histories} histories: {taken:?}");
+    println!("{histories} histories: {taken:?}, and by a person {needed:?}");
+    assert!(flaws.is_empty(), "{}", flaws.join("\n"));
     assert!(taken.len() == 3 && taken.values().all(|count| *count >= histories / 100), "{taken:?}");
+    assert_eq!(needed.len(), 5, "each remedy that the model can need: {needed:?}");
+}
+
+#[test]
+fn the_histories_find_a_removal_that_waits_for_requests_and_a_vote_that_stays_open() {
+    find(&[(Canary::RemovalTakesAll, Flaw::NoAction), (Canary::VoteLeftOpen, Flaw::OpenVote)]);
+}
+
+fn find(canaries: &[(Canary, Flaw)]) {
+    for (canary, flaw) in canaries {
+        let Some(_planted) = canaries::plant(*canary) else { return };
+        assert!(
+            (0..10_000).any(|seed| history(&mut World::new(seed)) == Err(*flaw)),
+            "{canary:?} is not found"
+        );
+    }
 }
 
 #[test]
 #[ignore = "long: ./check full runs it"]
 fn the_histories_need_the_rules_that_keep_data_safe() {
-    let canaries = [
+    find(&[
         (Canary::UnsettledIgnored, Flaw::LostWrite),
         (Canary::DoubtIgnored, Flaw::NotDead),
         (Canary::SecondNodeIgnored, Flaw::LostWrite),
         (Canary::ContactIgnored, Flaw::NotDead),
-    ];
-    for (canary, flaw) in canaries {
-        let Some(_planted) = canaries::plant(canary) else { return };
-        assert!((0..10_000).any(|seed| history(seed) == Err(flaw)), "{canary:?} is not found");
-    }
+    ]);
 }

@@ -222,7 +222,7 @@ fn a_request_and_a_hold_have_these_bytes() {
 fn the_removal_of_a_dead_node_has_these_bytes() {
     let _guard = keep_out();
     let map = ClusterMap { level: ReleaseLevel(15), ..samples::map(4) };
-    let removal = ClusterEdit::Own(OwnEdit::Remove(NodeId(4), 7));
+    let removal = ClusterEdit::Own(OwnEdit::Remove(NodeId(4), 7, Vec::new()));
     let map = map.edited(&removal, None).expect("allowed").expect("it is new");
     let own_change = [1, 7];
     // The node, its name, that the hook is still needed, and the change.
