@@ -205,6 +205,9 @@ pub enum Canary {
     RemovalTakesAll,
     /// The autopilot leaves a proposal in doubt with the voters.
     VoteLeftOpen,
+    /// Only a starting node is stopped by a refusal, no directory has a rank, and a node trusts each process
+    /// that it calls. So a disk that was replaced or removed can serve again.
+    RetiredDiskServes,
 }
 
 impl Canary {

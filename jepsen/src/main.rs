@@ -131,7 +131,7 @@ struct AllArgs {
                          fsync-error,slow-fsync;full-disk,full-disk-restart;open-files,log-pipe;restart;\
                          kill,partition,pause;partition,clock,kill;wipe,clock,members;\
                          members;addresses;members,partition,kill;\
-                         wipe,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill;\
+                         wipe,kill;outlive,kill;damage,kill;flip;replicas,kill;kill-when-ready;key;key,members,partition,kill;\
                          region;region,kill,clock"
     )]
     nemeses: Vec<String>,

@@ -7,6 +7,7 @@ use super::digest::{NodeReport, NodeState};
 use super::identity::Identity;
 use super::packet::DropReason;
 use super::view::MemberEvent;
+use crate::ring::disks::Claim;
 use crate::types::error::Invalid;
 use crate::types::ids::NodeId;
 use crate::types::time::Mono;
@@ -36,6 +37,8 @@ pub enum Event {
     Timer,
     /// From now on, report this about the own node to the others.
     Publish(NodeReport),
+    /// From now on this process has this data directory, with this rank.
+    Claim(Claim),
     /// Forget a member that is down or has left, because it was removed from the cluster.
     Forget(NodeId),
     /// From now on this node has working connections to these nodes.
@@ -74,9 +77,9 @@ pub enum Effect {
         /// Since when this node has seen no live peer.
         since: Mono,
     },
-    /// A younger process uses the same node id. This process has sent it a message that it must stop.
+    /// Another process uses the same node id. This process has sent it a message that it must stop.
     Rival(Identity),
-    /// An older process with the same node id is alive. This machine has stopped.
+    /// Another live process with the same node id prevails. This machine has stopped.
     Duplicate(Identity),
     /// The report that the driver wants to publish breaks a limit.
     Refused(Invalid),

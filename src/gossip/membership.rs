@@ -20,6 +20,8 @@
 //!
 //! The machine does not decide what membership means for data: a member that is down keeps its partitions.
 
+mod rivalry;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -232,6 +234,10 @@ impl Membership {
                 self.on_hello(now, from, &hello, effects);
                 Ok(())
             }
+            Ok(Packet::Challenge(challenge)) => {
+                self.on_challenge(now, from, &challenge, effects);
+                Ok(())
+            }
             Ok(Packet::Welcome(welcome)) => self.on_welcome(now, &welcome, effects),
             Ok(Packet::Foca(body)) => self.on_foca(now, body, effects),
             Err(reason) => Err(reason),
@@ -248,16 +254,13 @@ impl Membership {
             self.own_seeds.insert(hello.to);
             return;
         }
-        let is_rival = own.is_rival(&hello.from);
-        let age_us = now.micros_since(self.started);
-        let is_elder = is_rival && (age_us, own.nonce) > (hello.age_us, hello.from.nonce);
+        if own.is_rival(&hello.from) {
+            return self.challenge(now, source, None, effects);
+        }
         let held = self.members().get(&hello.from.node).map(|p| (p.identity, p.liveness.is_live()));
         let holds = held.filter(|(identity, _)| identity.nonce != hello.from.nonce);
-        let welcome = Packet::Welcome(Welcome { from: own, is_elder, holds });
+        let welcome = Packet::Welcome(Welcome { from: own, is_elder: false, holds });
         effects.push(Effect::Send { to: source, bytes: packet::seal(self.cluster, &welcome) });
-        if is_rival {
-            self.meet_rival(now, &hello.from, !is_elder, effects);
-        }
     }
 
     fn on_welcome(
@@ -268,7 +271,7 @@ impl Membership {
     ) -> Result<(), DropReason> {
         let own = *self.identity();
         if own.is_rival(&welcome.from) {
-            self.meet_rival(now, &welcome.from, welcome.is_elder, effects);
+            self.suspect_rival(now, welcome.from, true, effects);
             return Ok(());
         }
         if welcome.from.node == own.node {
@@ -321,59 +324,6 @@ impl Membership {
             return Err(DropReason::Crowded);
         }
         Ok(())
-    }
-
-    /// Handles a message from another process that has the same node id as this one. The younger of the two
-    /// stops.
-    fn meet_rival(&mut self, now: Mono, rival: &Identity, is_elder: bool, effects: &mut Vec<Effect>) {
-        if is_elder {
-            self.stop(Effect::Duplicate(*rival), effects);
-            return;
-        }
-        effects.push(Effect::Rival(*rival));
-        self.outrank(now, rival);
-    }
-
-    /// Must be called when another node reports a different process with this node's id. That process may be
-    /// an earlier one that has ended, or a second live one.
-    fn suspect_rival(&mut self, now: Mono, rival: Identity, live: bool, effects: &mut Vec<Effect>) {
-        let own = *self.identity();
-        if !own.is_rival(&rival) {
-            return;
-        }
-        let wins = rival.win_addr_conflict(&own);
-        let age = Duration::from_micros(now.micros_since(self.started));
-        if rival.address == own.address || !live {
-            // No other live process can have the address of this process, and a process that others believe
-            // to be dead needs no further check. So the other process is an earlier one.
-            if wins {
-                self.outrank(now, &rival);
-            }
-        } else if self.rivals.is_worth_a_call(&rival, wins, age) {
-            self.rivals.call(rival, now);
-            self.call_rival(now, effects);
-        }
-    }
-
-    /// Sends the next message to the rival (another process with the same node id). If the rival has not
-    /// answered any message, it counts as ended.
-    fn call_rival(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if let Some(to) = self.rivals.next_call(now) {
-            self.hello(now, to, effects);
-        } else if let Some(silent) = self.rivals.silent(now) {
-            self.outrank(now, &silent);
-            self.call_seeds(now, effects);
-        }
-    }
-
-    /// Takes a new identity that wins over that of the rival (another process with the same node id).
-    fn outrank(&mut self, now: Mono, rival: &Identity) {
-        self.rivals.settle(rival);
-        let own = *self.identity();
-        if rival.win_addr_conflict(&own) {
-            self.rejoined = Some(now);
-            self.swim.change_identity(own.above(rival));
-        }
     }
 
     fn timer(&mut self, now: Mono, effects: &mut Vec<Effect>) {
@@ -545,6 +495,7 @@ impl Machine for Membership {
                 self.view.forget(node);
                 self.is_view_old = true;
             }
+            (_, Event::Claim(claim)) => self.rivals.claim = claim,
             (_, Event::Linked(nodes)) => self.linked = nodes,
             (Phase::Running, Event::Leave) => self.leave(now, effects),
             _ => {}

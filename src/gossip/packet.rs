@@ -1,4 +1,4 @@
-//! The datagram: an envelope around foca's bytes, and two messages of our own with which seeds are found.
+//! The datagram: an envelope around foca's bytes, and three messages of our own.
 //!
 //! ```text
 //! marker | version | cluster: 8 bytes | kind | body | checksum: 4 bytes (blake3 over all before it)
@@ -6,7 +6,8 @@
 //!
 //! `Hello` is sent to a socket address when it is not known which node is there (a seed). The node there
 //! answers with `Welcome`, which contains its identity, so that foca can ask it to accept the sender as a
-//! member. `Welcome` also says what that node knows about the sender's node id.
+//! member. `Welcome` also says what that node knows about the sender's node id. A process with the sender's own
+//! id gets a `Challenge` instead (`src/gossip/rival.rs`).
 //!
 //! Why this way: foca trusts the bytes that it gets. It may process half of a packet before it finds that the
 //! other half is damaged, and it does not say why it refuses something. So each packet is first opened and
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::NodeState;
 use super::identity::Identity;
+use crate::ring::disks::Claim;
 use crate::types::hash;
 use crate::types::ids::ClusterId;
 use crate::types::limits;
@@ -40,6 +42,7 @@ pub const FOCA_BYTES: usize = limits::GOSSIP_PACKET_BYTES - HEAD - CHECKSUM;
 const KIND_FOCA: u8 = 0;
 const KIND_HELLO: u8 = 1;
 const KIND_WELCOME: u8 = 2;
+const KIND_CHALLENGE: u8 = 3;
 
 /// Why a datagram of another node was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -112,12 +115,22 @@ pub struct Hello {
 pub struct Welcome {
     /// The identity of the process that answers.
     pub from: Identity,
-    /// Whether that process has the same node id as the asking one and has been running for longer. Then the
-    /// asking process must stop.
+    /// Only a release below level 16 sets or reads this. A [`Challenge`] decides between two processes.
     pub is_elder: bool,
     /// Another process that the answering one knows under the asker's node id, and whether it believes that
     /// process to be live.
     pub holds: Option<(Identity, bool)>,
+}
+
+/// What two processes with the same node id send each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Challenge {
+    pub from: Identity,
+    /// How long the sender has been running, in microseconds.
+    pub age_us: u64,
+    pub claim: Claim,
+    /// In an answer, whether its sender has been running for longer.
+    pub is_elder: Option<bool>,
 }
 
 /// The content of an envelope.
@@ -129,6 +142,8 @@ pub enum Packet<'a> {
     Hello(Hello),
     /// The answer to such a question: see [`Welcome`].
     Welcome(Welcome),
+    /// The question which of two processes with one node id stays, or its answer.
+    Challenge(Challenge),
 }
 
 /// Puts `packet` into an envelope of this cluster.
@@ -149,6 +164,10 @@ pub fn seal(cluster: ClusterId, packet: &Packet<'_>) -> Vec<u8> {
         Packet::Welcome(welcome) => {
             bytes.push(KIND_WELCOME);
             postcard::to_extend(welcome, bytes).expect("a Vec takes any serializable body")
+        }
+        Packet::Challenge(challenge) => {
+            bytes.push(KIND_CHALLENGE);
+            postcard::to_extend(challenge, bytes).expect("a Vec takes any serializable body")
         }
     };
     let checksum = checksum(&bytes);
@@ -189,6 +208,11 @@ pub fn open(cluster: ClusterId, bytes: &[u8]) -> Result<Packet<'_>, DropReason> 
                 check_identity(held)?;
             }
             Ok(Packet::Welcome(welcome))
+        }
+        KIND_CHALLENGE => {
+            let challenge: Challenge = decode(body)?;
+            check_identity(&challenge.from)?;
+            Ok(Packet::Challenge(challenge))
         }
         _ => Err(DropReason::Malformed),
     }

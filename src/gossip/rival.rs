@@ -6,22 +6,27 @@
 //! was an earlier process, which has ended. Then the process takes an identity that wins over the one of the
 //! rival. So a node can join even if its clock was set back.
 //!
-//! The message says how long its sender has been running. The receiver compares that with its own age, which
-//! needs no common clock, and answers which of the two is older. The younger one stops. Only the receiver
-//! decides, so two processes of almost the same age can't both conclude that they are the older one.
+//! The message and its answer name the data directories, and the one with the greater rank prevails
+//! (`src/ring/disks.rs`). The other process stops. Each end compares the ranks itself, because its own may have
+//! risen while the message waited at a paused process.
+//!
+//! Between equal ranks, the process prevails that has been running for longer, which needs no common clock. Only
+//! the receiver decides that, so two processes of almost the same age can't both conclude that they are older.
 //!
 //! Invariants:
 //! 1. Only one rival is called at a time, and a fixed number of times.
 //! 2. A rival that was dealt with is called again only if its identity wins over this one again.
 //!
 //! A second process that can't be reached because of a network partition is found when the partition ends.
+//! One of a release below level 16 does not answer, so only the greetings of the links refuse it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::identity::Identity;
-use crate::types::ids::Nonce;
+use crate::ring::disks::{Claim, Rank};
+use crate::types::ids::{DiskId, Nonce};
 use crate::types::time::Mono;
 
 /// How many messages a rival (another process with the same node id) gets. If it answers none, it counts as
@@ -46,10 +51,18 @@ struct Call {
 }
 
 /// What this process knows about its rivals: other processes with the same node id.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Rivals {
     call: Option<Call>,
     settled: BTreeSet<Nonce>,
+    /// The data directory of this process.
+    pub claim: Claim,
+}
+
+impl Default for Rivals {
+    fn default() -> Rivals {
+        Rivals { call: None, settled: BTreeSet::new(), claim: Claim::new(DiskId(0), None, Rank::LEAST) }
+    }
 }
 
 impl Rivals {

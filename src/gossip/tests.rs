@@ -352,6 +352,51 @@ fn two_processes_of_one_node_in_different_partitions_are_found_when_these_heal()
     }
 }
 
+#[test]
+fn the_process_on_a_retired_disk_stops_although_it_is_older() {
+    use crate::ring::disks::{Claim, Rank};
+    use crate::types::ids::{DiskId, Incarnation};
+    let claim = |disk, born: Option<u64>| {
+        let rank = born.map(|born| Rank::LEAST.for_incarnation(Incarnation(born)));
+        Event::Claim(Claim::new(DiskId(disk), rank, Rank::LEAST))
+    };
+    // The younger process has a later directory, an empty one, or a copy.
+    for (disk, born, stops, stays) in [(2, Some(20), 3, 8), (2, None, 8, 3), (1, Some(20), 8, 3)] {
+        let mut sim = Sim::cluster(8, 4);
+        sim.step(3, claim(1, Some(10)));
+        sim.partition(&[3]);
+        sim.run(ms(5_000));
+        sim.boot(8, 3, 5_000, &[2, 4]);
+        sim.step(8, claim(disk, born));
+        sim.run(ms(8_000));
+        sim.cut.clear();
+        let found = |e: &Effect| matches!(e, Effect::Duplicate(_));
+        sim.until("found", ms(20_000), |sim| sim.has_seen(stops, found));
+        sim.kill(stops);
+        sim.until("healed", ms(10_000), |sim| sim.all_see_all());
+        assert!(!sim.has_seen(stays, found));
+    }
+}
+
+#[test]
+fn a_challenge_from_before_its_admission_does_not_stop_a_successor() {
+    use crate::ring::disks::{Claim, Rank};
+    use crate::types::ids::{DiskId, Incarnation};
+    let rank = |born| Some(Rank::LEAST.for_incarnation(Incarnation(born)));
+    let mut sim = Sim::cluster(8, 4);
+    sim.step(3, Event::Claim(Claim::new(DiskId(1), rank(10), Rank::LEAST)));
+    sim.run(ms(1_000));
+    sim.hosts.get_mut(&3).expect("it runs").frozen = true;
+    sim.boot(8, 3, 5_000, &[2, 4]);
+    sim.run(ms(3_000));
+    sim.step(8, Event::Claim(Claim::new(DiskId(2), rank(20), Rank::LEAST)));
+    sim.thaw(3);
+    let found = |e: &Effect| matches!(e, Effect::Duplicate(_));
+    sim.until("found", ms(20_000), |sim| sim.has_seen(3, found));
+    sim.run(ms(1_000));
+    assert!(!sim.has_seen(8, found));
+}
+
 /// Others believe that a process with a newer identity of the node is alive. The node must find out that
 /// there is none.
 #[test]

@@ -387,6 +387,9 @@ impl ClusterMap {
         if next.next_keyspace < self.next_keyspace || !next.banned.is_superset(&self.banned) {
             return refuse("map", "would use keyspace ids again, or lift a ban".into());
         }
+        if next.layout.members.iter().any(|member| next.floor(member.id) < self.floor(member.id)) {
+            return refuse("map", "would let a retired data directory serve again".into());
+        }
         if !self.origin().may_become(next.founding()) {
             return refuse("map", "would change the founding id of the cluster".into());
         }

@@ -18,6 +18,7 @@
 //! change of the owners through while the cluster serves. [`joining`] decides when a starting node may serve, and
 //! [`candidacy`] when a new one asks to become a member. [`founding`] keeps the first nodes from founding their cluster
 //! a second time. [`aside`] decides whether a node may give up a damaged storage, and [`automatic`] when a change needs no operator.
+//! [`disks`] decides which data directory of a node id is the present one.
 //! [`served`] says which partitions serve clients now, `voters.rs` who votes, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
 //! A dropped keyspace is [`kept`] while its log can restore it, unless an operator wants to [`discard`] both.
@@ -48,6 +49,7 @@ pub mod candidacy;
 mod clock_steps;
 pub mod decree;
 pub mod discard;
+pub mod disks;
 pub mod dropped;
 mod dropped_ends;
 mod endings;
@@ -72,6 +74,7 @@ pub mod partition;
 pub mod placement;
 pub mod preflist;
 mod quotas;
+mod rank;
 pub mod release;
 mod restore_steps;
 pub mod restores;

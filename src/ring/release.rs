@@ -145,6 +145,8 @@ pub struct Brings {
     pub history_gaps: bool,
     /// Whether a quota counts dead rows apart, and its expired values are shrunk (`src/tombstone/shrink.rs`).
     pub dead_row_ceilings: bool,
+    /// Whether the cluster map says which data directories are retired (`src/ring/disks.rs`).
+    pub disk_floors: bool,
 }
 
 impl ReleaseLevel {
@@ -222,6 +224,7 @@ impl ReleaseLevel {
             complete_restores: level >= 15,
             history_gaps: level >= 16,
             dead_row_ceilings: level >= 16,
+            disk_floors: level >= 16,
         }
     }
 }

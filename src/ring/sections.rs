@@ -46,6 +46,7 @@ const DROPPED_ENDS: u8 = 15;
 const AUTOMATION: u8 = 16;
 const QUOTAS: u8 = 17;
 const RESTORED: u8 = 18;
+const DISK_FLOORS: u8 = 19;
 /// The logs and streams that may lack their last changes.
 const GAPS: u8 = 24;
 
@@ -93,6 +94,7 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(QUOTAS, quotas)?;
     sections.put(RESTORED, restored)?;
     sections.put(GAPS, &histories.gaps())?;
+    sections.put(DISK_FLOORS, &map.plans.floors)?;
     postcard::to_extend(&(map.level, sections.0), head)
 }
 
@@ -106,6 +108,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         change.former = sections.get(FORMER)?;
     }
     map.plans.automation = sections.get(AUTOMATION)?;
+    map.plans.floors = sections.get(DISK_FLOORS)?;
     let access = Access { signing_keys: sections.get(SIGNING_KEYS)?, ..sections.get(ACCESS)? };
     let mut modes = Modes {
         feeds: sections.get(FEEDS)?,

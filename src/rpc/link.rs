@@ -137,6 +137,9 @@ pub enum LinkError {
     /// refusal says nothing about this one.
     #[error("another node answers there, with the id {0}")]
     Stranger(NodeId),
+    /// The process that answers does not have the present data of its node (`src/ring/disks.rs`).
+    #[error("the process there runs on an outdated data directory")]
+    Outdated,
 }
 
 impl LinkError {
@@ -427,18 +430,23 @@ impl PeerLink {
         }
     }
 
-    /// Connects, greets the other node, and sends the requests of the link until the connection ends. `up`
-    /// is called once the link is up, with the answer to the greeting. `observe` is called with each clock
-    /// that the other node sends.
+    /// Sends the requests of the link to the node that has sent `welcome`, until the connection ends or the
+    /// future `retired` does. `up` is called once the link is up. `observe` is called with each clock that the
+    /// other node sends.
     pub async fn run(
         &self,
         channel: Channel,
-        hello: Hello,
+        welcome: Welcome,
         introduction: Arc<dyn Introduction>,
-        up: impl FnOnce(&Welcome) + Send,
+        up: impl FnOnce() + Send,
         observe: impl Fn(Stamp) + Send,
+        retired: impl Future<Output = ()> + Send,
     ) -> LinkError {
-        let result = self.serve(channel, hello, introduction, up, observe).await;
+        let result = tokio::select! {
+            biased;
+            () = retired => Err(LinkError::Outdated),
+            result = self.serve(channel, welcome, introduction, up, observe) => result,
+        };
         self.fail_all();
         result.err().unwrap_or_else(|| LinkError::Broken("the peer closed the stream".into()))
     }
@@ -446,20 +454,12 @@ impl PeerLink {
     async fn serve(
         &self,
         channel: Channel,
-        hello: Hello,
+        welcome: Welcome,
         introduction: Arc<dyn Introduction>,
-        up: impl FnOnce(&Welcome) + Send,
+        up: impl FnOnce() + Send,
         observe: impl Fn(Stamp) + Send,
     ) -> Result<(), LinkError> {
-        let mut client = client(channel.clone());
-        let peer = hello.expected;
-        let welcome = greet(channel, hello).await?;
-        if welcome.node != peer {
-            return Err(LinkError::Stranger(welcome.node));
-        }
-        if let Some(refusal) = welcome.refusal {
-            return Err(LinkError::Refused(refusal));
-        }
+        let mut client = client(channel);
         let agreed = introduction.agree(&welcome.release);
         let agreed = agreed.map_err(|why| LinkError::Broken(why.to_string()))?;
         let has_checksums = agreed.brings().message_checksums;
@@ -474,11 +474,11 @@ impl PeerLink {
             has_checksums,
         );
         let mut answers = client.exchange(stream).await.map_err(|s| LinkError::broken(&s))?.into_inner();
-        introduction.welcomed(peer, &welcome);
+        introduction.welcomed(welcome.node, &welcome);
         self.set_up();
         // This asks the node whether it is there, so that it is known from the beginning how far away it is.
         self.is_silent();
-        up(&welcome);
+        up();
         loop {
             match answers.next().await {
                 Some(Ok(message)) => {

@@ -91,6 +91,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// The level whose protocol this node uses with another one, if that node was accepted after a greeting. `nonce`
     /// names the run of its process.
     fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel>;
+    /// Whether an accepted process is still the present one of its node. If not, its stream must end.
+    fn is_present(&self, node: NodeId, nonce: Nonce) -> bool;
     /// Must be called at the first request in the stream of an accepted node. It proves that the link is up at that node too.
     fn called_by(&self, node: NodeId);
     /// Must be called when the stream of an accepted node has ended.
@@ -367,7 +369,10 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                         connection.keep();
                     }
                 }
-                let Some(linked @ Linked { id, .. }) = &sender else { break };
+                let Some(linked @ Linked { id, nonce, .. }) = &sender else { break };
+                if !node.is_present(*id, *nonce) {
+                    break;
+                }
                 if has_checksums.load(Ordering::Acquire)
                     && message.checksum != checksum::of_requests(&message.operations, &message.frame)
                 {

@@ -110,6 +110,8 @@ pub const META_DECREE: &str = "decree/";
 pub const META_PEERS: &str = "peers/";
 /// The name of an entry that exists if the cluster has admitted this data directory.
 pub const META_ADMITTED: &str = "admitted";
+/// The name under which the rank of this data directory is stored (`src/ring/disks.rs`). Older releases ignore it.
+pub const META_RANK: &str = "rank";
 /// The name of an entry that exists if the node has stopped because its cluster was founded twice, and has not served
 /// since. Older releases ignore it.
 pub const META_CLAIMANT: &str = "claimant";

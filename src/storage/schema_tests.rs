@@ -192,6 +192,7 @@ fn meta_names_are_apart() {
         META_MAP,
         META_CLUSTER,
         META_ADMITTED,
+        META_RANK,
         META_CLEAN,
         META_DISK,
         META_STARTS,

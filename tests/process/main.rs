@@ -76,6 +76,7 @@ mod repair;
 mod repair_bytes;
 mod repair_now;
 mod restore;
+mod retired;
 mod retries;
 mod scrub;
 mod security;

@@ -144,13 +144,22 @@ impl Cluster {
             builder.enable_random_order();
         }
         let mut sim = builder.build();
+        if setup.has_numeric_addresses {
+            // turmoil numbers its hosts as it meets their names, and clients may come before a new node.
+            for index in 0..=setup.offsets.len() {
+                assert_eq!(
+                    format!("{}:7401", sim.lookup(format!("n{}", index + 1))),
+                    setup.peer_address(index)
+                );
+            }
+        }
         let loss = Loss::default();
         let nodes = 0..setup.offsets.len();
         let add = |index| {
             let is_of_first_site = index < setup.offsets.len() / setup.sites;
             let map =
                 if is_of_first_site { &first_map } else { &hosts::first_map(&config(index, &setup), &setup) };
-            add_host(&mut sim, index, &setup, map, &loss)
+            add_host(&mut sim, index, index, &setup, map, &loss)
         };
         let hosts: Vec<Arc<Host>> = nodes.map(add).collect();
         let names = hosts.iter().map(|host| host.name.clone()).collect();
@@ -187,9 +196,25 @@ impl Cluster {
 
     /// Starts one more node, which begins with this cluster map. Returns its index.
     pub fn add_node(&mut self, map: &ClusterMap) -> usize {
+        self.add_host_for(self.hosts.len(), map)
+    }
+
+    /// Starts a host with an empty disk and with the node id of the host `old`, which goes on running.
+    pub fn add_successor(&mut self, old: usize, map: &ClusterMap) -> usize {
+        let new = self.add_host_for(old, map);
+        // The id of a disk and the random numbers of a life follow from these counts.
+        self.hosts[new].disks.store(self.hosts[old].disks.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.hosts[new].lives.store(1_000, Ordering::Relaxed);
+        for host in [old, new] {
+            self.hosts[host].has_twin.store(true, Ordering::Relaxed);
+        }
+        new
+    }
+
+    fn add_host_for(&mut self, node_of: usize, map: &ClusterMap) -> usize {
         let index = self.hosts.len();
         self.setup.offsets.push(0);
-        let host = add_host(&mut self.sim, index, &self.setup, map, &self.loss);
+        let host = add_host(&mut self.sim, index, node_of, &self.setup, map, &self.loss);
         self.recorder.note(self.now_ms(), &format!("{} is new", host.name));
         self.names.insert(index, host.name.clone());
         self.hosts.push(host);

@@ -239,6 +239,7 @@ pub fn draw(seed: u64, canary: Option<Canary>) -> Draw {
         serves_redis: false,
         dead_after_ms: 0,
         quota: None,
+        has_numeric_addresses: false,
     }
     .with_drawn_regions([NEIGHBOURS, US]);
     let more = More::draw(seed);

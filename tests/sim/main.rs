@@ -58,6 +58,7 @@ mod regressions;
 mod repairs;
 mod repeats;
 mod rests;
+mod retired;
 mod rights;
 mod scenarios;
 mod script;

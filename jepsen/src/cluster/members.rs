@@ -14,7 +14,7 @@ use crate::system::Error;
 use crate::system::command::blocking;
 
 /// The distance between the old and the new port of a node that has its own network.
-const PORTS_APART: u16 = 10;
+pub(super) const PORTS_APART: u16 = 10;
 /// About as long as a client's requests take, with the time in which clients learn which nodes they may use.
 const REQUEST: Duration = Duration::from_millis(700);
 /// How often the nodes are asked how far a change is.

@@ -37,6 +37,7 @@ pub mod regions;
 mod rotation;
 mod secrets;
 mod setup;
+mod successor;
 pub mod tracer;
 
 use std::net::SocketAddr;

@@ -78,6 +78,8 @@ pub struct Node {
     pub disk_fault: Option<&'static str>,
     /// Where the stderr of the next process goes. Each start sets this back to the log file.
     pub output: Output,
+    /// The name of the data directory.
+    data_name: &'static str,
     /// The open end of a stderr pipe that nobody reads. It must live as long as the process.
     reader: Option<PipeReader>,
     child: Option<Child>,
@@ -107,9 +109,24 @@ impl Node {
             has_run: false,
             disk_fault: None,
             output: Output::Log,
+            data_name: "data",
             reader: None,
             child: None,
         }
+    }
+
+    /// A second node with the same id on this machine, which has not been started, and has another data directory.
+    #[must_use]
+    pub fn twin(&self, data_name: &'static str) -> Node {
+        let addresses = [self.client, self.peer, self.http, self.front_end];
+        let mut twin = Node::new(self.name.clone(), self.id.clone(), self.dir.clone(), addresses);
+        twin.zone = self.zone;
+        twin.machine.clone_from(&self.machine);
+        twin.disk.clone_from(&self.disk);
+        twin.clock.clone_from(&self.clock);
+        twin.has_run = true;
+        twin.data_name = data_name;
+        twin
     }
 
     /// The path of the configuration file.
@@ -128,8 +145,8 @@ impl Node {
     #[must_use]
     pub fn data(&self) -> PathBuf {
         match self.disk {
-            Some(_) => self.dir.join("disk").join("data"),
-            None => self.dir.join("data"),
+            Some(_) => self.dir.join("disk").join(self.data_name),
+            None => self.dir.join(self.data_name),
         }
     }
 

@@ -11,7 +11,7 @@
 //! 2. A nemesis that could not act returns an error with the reason. That is no fault of the database.
 //! 3. [`Nemesis::acted`] counts the starts that caused a fault. A run in which it stays 0 proves nothing.
 //!
-//! The fault lasts from `start` to `stop`. Only `restart` and `addresses` do all of
+//! The fault lasts from `start` to `stop`. Only `restart`, `addresses` and `outlive` do all of
 //! their work within `start`. A change of `members` or of the `key` may go on after its `stop`, during the next faults.
 
 pub mod addresses;
@@ -26,6 +26,7 @@ pub mod flip;
 pub mod key;
 pub mod members;
 pub mod network;
+pub mod outlive;
 pub mod partition;
 pub mod procedures;
 pub mod process;
@@ -170,10 +171,10 @@ impl Nemesis {
 }
 
 /// The nemeses after which a replica does not know the request ids of its keys.
-const FORGETFUL: [&str; 6] = ["members", "wipe", "damage", "flip", "replicas", "kill-when-ready"];
+const FORGETFUL: [&str; 7] = ["members", "wipe", "outlive", "damage", "flip", "replicas", "kill-when-ready"];
 
 /// The names of all nemeses.
-pub const NAMES: [&str; 33] = [
+pub const NAMES: [&str; 34] = [
     "kill",
     "pause",
     "restart",
@@ -201,6 +202,7 @@ pub const NAMES: [&str; 33] = [
     "members",
     "addresses",
     "wipe",
+    "outlive",
     "damage",
     "flip",
     "replicas",
@@ -248,6 +250,7 @@ pub fn by_name(name: &str) -> Option<Nemesis> {
         "addresses" => Nemesis::new(addresses::Addresses),
         "members" => Nemesis::new(members::Members::default()),
         "wipe" => Nemesis::new(procedures::Wipe),
+        "outlive" => Nemesis::new(outlive::Outlive::default()),
         "damage" => Nemesis::new(damage::Damage::default()),
         "flip" => Nemesis::new(flip::Flip::default()),
         "replicas" => Nemesis::new(procedures::Replicas::default()),

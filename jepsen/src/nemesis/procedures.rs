@@ -24,11 +24,11 @@ const POLL: Duration = Duration::from_millis(10);
 /// How long a node stays away if the change that it misses does not end without it.
 const AWAY_AT_MOST: Duration = Duration::from_secs(10);
 
-fn one_of(rng: &mut StdRng, nodes: &[usize]) -> Result<usize, Error> {
+pub(super) fn one_of(rng: &mut StdRng, nodes: &[usize]) -> Result<usize, Error> {
     choose(rng, nodes, 1).pop().ok_or_else(no_node)
 }
 
-fn needs_two_copies(workload: &Settings) -> Result<(), &'static str> {
+pub(super) fn needs_two_copies(workload: &Settings) -> Result<(), &'static str> {
     if workload.keyspace.w >= 2 { Ok(()) } else { Err("a write with w = 1 is lost with its disk") }
 }
 

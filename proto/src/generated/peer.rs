@@ -59,6 +59,11 @@ pub struct HelloRequest {
     /// The founding id in the caller's cluster map (see src/ring/founding.rs); 0 if it has none. Older releases leave it at 0.
     #[prost(fixed64, tag = "12")]
     pub founding_id: u64,
+    /// The rank of the caller's data directory (see src/ring/disks.rs). It has none until it is admitted.
+    #[prost(uint64, optional, tag = "13")]
+    pub rank_born: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "14")]
+    pub rank_joined: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HelloResponse {
@@ -106,6 +111,12 @@ pub struct HelloResponse {
     /// The host:port at which Redis clients reach the answering node; empty if it does not serve them.
     #[prost(string, tag = "17")]
     pub redis_address: ::prost::alloc::string::String,
+    /// Whether the caller is refused because its data directory may never serve again.
+    #[prost(bool, tag = "18")]
+    pub retired: bool,
+    /// The answering node's own greeting, by which an accepted caller judges it. Not set by releases below level 16.
+    #[prost(message, optional, tag = "19")]
+    pub greeting: ::core::option::Option<HelloRequest>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operations {

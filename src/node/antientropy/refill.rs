@@ -64,6 +64,7 @@ impl Refiller {
             return;
         }
         let mut due = self.links.refill_due();
+        let mut maps = self.maps.watch();
         let mut could_decide_since = Instant::now();
         let mut fenced = BTreeSet::new();
         let mut awaited = BTreeSet::new();
@@ -77,14 +78,22 @@ impl Refiller {
                 awaited.clear();
                 self.write(batch).await;
             }
-            let barrier = self.refill.barrier().filter(|barrier| self.maps.current().version < *barrier);
+            let is_due =
+                |barrier: &_| self.maps.current().version < *barrier || self.maps.due_floor().is_some();
+            let barrier = self.refill.barrier().filter(is_due);
             let is_filling = self.refill.is_filling();
             self.show();
             if self.committer().has_failed() {
                 return;
             }
             if !is_filling && barrier.is_none() {
-                if due.changed().await.is_err() {
+                // The floor of an earlier refill is due when the cluster reaches a level that has floors.
+                let changed = tokio::select! {
+                    biased;
+                    changed = due.changed() => changed,
+                    changed = maps.changed() => changed,
+                };
+                if changed.is_err() {
                     return;
                 }
                 continue;

@@ -111,6 +111,13 @@ impl Maps {
                 format!("this node has lost its disk, and votes only on maps above version {barrier}");
             return Err(Cause::NotServing(problem));
         }
+        // An old process may outlive its replacement. It votes only on the maps up to the one that retires
+        // it, so the replacement waits for that map. It waits only during its refill, because the map may be
+        // frozen, and only if the other voters are a majority.
+        let shares_its_vote = self.refill.is_filling() && self.due_floor().is_some();
+        if self.is_retired() || (shares_its_vote && current.voters().count() > 2) {
+            return Err(Cause::NotServing("another data directory may have the vote of this node".into()));
+        }
         if let Some(bytes) = &value {
             let level = check_proposal(&current, bytes).map_err(Cause::Invalid)?;
             // The accepted map is stored too, and it may already be decided.
@@ -193,16 +200,20 @@ impl Maps {
         self.refill.abstains(next, map.voters().count()).is_none()
     }
 
-    /// Proposes maps that change nothing, until the map has this version. A node that has lost its disk needs
-    /// that before it may vote (`src/replica/refill.rs`).
+    /// Proposes maps until one retires the lost disk of this node, and has at least this version. The node
+    /// needs that version before it may vote (`src/replica/refill.rs`).
     pub async fn reach(self: &Arc<Maps>, links: &Arc<Links>, version: MapVersion) {
         for _ in 0..ATTEMPTS {
             let current = self.current();
-            if current.version >= version {
+            let floor = self.due_floor();
+            if current.version >= version && floor.is_none() {
                 return;
             }
             let next = MapVersion(current.version.0 + 1);
-            let next = ClusterMap { version: next, ..(*current).clone() };
+            let mut next = ClusterMap { version: next, ..(*current).clone() };
+            if let Some(floor) = floor {
+                next.raise_floor(self.me, floor);
+            }
             match self.propose(links, &current, next).await {
                 Ok(ProposalOutcome::Ours) => {}
                 Ok(ProposalOutcome::Theirs { map, .. }) => {

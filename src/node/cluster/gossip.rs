@@ -37,9 +37,10 @@ use crate::machine::Machine;
 use crate::net::transport::{BoxFuture, Datagrams, Network};
 use crate::node::host::env::Clock;
 use crate::node::host::log_pace::LogPace;
+use crate::ring::disks::{Claim, Rank};
 use crate::ring::layout::ClusterMap;
 use crate::types::error::Invalid;
-use crate::types::ids::NodeId;
+use crate::types::ids::{DiskId, NodeId};
 use crate::types::limits;
 use crate::types::time::Mono;
 
@@ -55,7 +56,7 @@ pub enum Standing {
     Active,
     /// It has told the other nodes that it leaves.
     Left,
-    /// An older process with the same node id is alive. So this one must not serve.
+    /// Another live process with the same node id prevails. So this one must not serve.
     Duplicate(Identity),
     /// It can't take part any more: it can't get a new identity, or its task has ended.
     Defunct,
@@ -205,7 +206,7 @@ pub async fn start(
             silence: LogPace::default(),
         };
         driver.step(Event::Linked(told.linked)).await;
-        driver.run(reports, orders).await;
+        driver.run(reports, orders, speaker.disk, speaker.rank).await;
     };
     Ok((GossipHandle { members, report, commands }, driver))
 }
@@ -249,7 +250,10 @@ impl Driver {
         mut self,
         mut reports: watch::Receiver<Option<NodeReport>>,
         mut orders: mpsc::Receiver<Command>,
+        disk: DiskId,
+        mut ranks: watch::Receiver<Option<Rank>>,
     ) {
+        ranks.mark_changed();
         let mut buffer = vec![0; limits::GOSSIP_PACKET_BYTES + 1];
         let socket = self.socket.clone();
         self.step(Event::Start { seeds: Vec::new() }).await;
@@ -272,6 +276,11 @@ impl Driver {
                     }
                     None => break,
                 },
+                Ok(()) = ranks.changed() => {
+                    let rank = *ranks.borrow_and_update();
+                    let floor = self.map.borrow().floor(self.machine.identity().node);
+                    self.step(Event::Claim(Claim::new(disk, rank, floor))).await;
+                }
                 Ok(()) = reports.changed() => {
                     let report = reports.borrow_and_update().clone();
                     if let Some(report) = report {
@@ -368,11 +377,11 @@ impl Driver {
                 return false;
             }
             Effect::Rival(rival) => {
-                warn!(address = %rival.address, "gossip: a newer process with this node id was told to stop");
+                warn!(address = %rival.address, "gossip: another process with this node id was told to stop");
                 return false;
             }
             Effect::Duplicate(elder) => {
-                warn!(address = %elder.address, "gossip: an older process has this node id; this one stops");
+                warn!(address = %elder.address, "gossip: another process has this node id; this one stops");
                 self.standing = Standing::Duplicate(elder);
             }
             Effect::Refused(problem) => {

@@ -67,7 +67,9 @@ impl Network for Loopback {
 }
 
 fn speaker(node: u64, nonce: u64, advertised: String, generation: u64) -> Speaker {
-    Speaker { node: NodeId(node), advertised, nonce: Nonce(nonce), generation }
+    let disk = crate::types::ids::DiskId(node);
+    let rank = watch::channel(None).1;
+    Speaker { node: NodeId(node), advertised, nonce: Nonce(nonce), generation, disk, rank }
 }
 
 async fn boot(node: u64, nonce: u64, network: &Arc<Loopback>, seeds: &[Arc<Loopback>]) -> GossipHandle {

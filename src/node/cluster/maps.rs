@@ -25,6 +25,7 @@ use crate::node::store::Committer;
 use crate::replica::refill::Refill;
 use crate::replica::stored::LoadError;
 use crate::ring::decree::Acceptor;
+use crate::ring::disks::Rank;
 use crate::ring::history::History;
 use crate::ring::layout::ClusterMap;
 use crate::ring::release::ReleaseLevel;
@@ -88,6 +89,8 @@ pub struct Maps {
     pub(crate) acceptor: tokio::sync::Mutex<Option<Acceptor>>,
     /// Says whether this node may vote: it may not after it has lost its disk.
     pub(crate) refill: Arc<Refill>,
+    /// The rank of this node's data directory, from its first admission on.
+    pub(crate) rank: watch::Sender<Option<Rank>>,
     /// What the latest maps have changed.
     history: Mutex<History>,
 }
@@ -115,12 +118,13 @@ impl Maps {
         committer: Committer,
         map: watch::Sender<Arc<ClusterMap>>,
         refill: Arc<Refill>,
+        rank: watch::Sender<Option<Rank>>,
     ) -> Arc<Maps> {
         let adopting = tokio::sync::Mutex::default();
         let stale = tokio::sync::Notify::default();
         let acceptor = tokio::sync::Mutex::default();
         let history = Mutex::default();
-        Arc::new(Maps { me, env, committer, current: map, adopting, stale, acceptor, refill, history })
+        Arc::new(Maps { me, env, committer, current: map, adopting, stale, acceptor, refill, rank, history })
     }
 
     /// The current map.
@@ -131,6 +135,18 @@ impl Maps {
     /// The current map. The receiver sees each change.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.current.subscribe()
+    }
+
+    /// Whether the map says that this node's data directory is retired.
+    pub fn is_retired(&self) -> bool {
+        let floor = self.current().floor(self.me);
+        self.rank.borrow().is_some_and(|rank| rank < floor)
+    }
+
+    /// The rank of this node's data directory, if that has replaced one which the map does not retire yet.
+    pub fn due_floor(&self) -> Option<Rank> {
+        let rank = (*self.rank.borrow())?;
+        (self.refill.barrier().is_some() && self.current().can_raise_floor(self.me, rank)).then_some(rank)
     }
 
     /// Stores a decided map, and then uses it. Does nothing if the map is not newer than the current one.

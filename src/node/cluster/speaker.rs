@@ -7,14 +7,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::gossip::identity::Identity;
 use crate::net::transport::{BoxFuture, Network};
 use crate::node::host::env::Clock;
 use crate::node::host::log_pace::LogPace;
-use crate::types::ids::{NodeId, Nonce};
+use crate::ring::disks::Rank;
+use crate::types::ids::{DiskId, NodeId, Nonce};
 
 /// The pause between two attempts to look up the node's own name.
 const OWN_NAME_PERIOD: Duration = Duration::from_secs(1);
@@ -77,6 +78,10 @@ pub struct Speaker {
     pub nonce: Nonce,
     /// When the process was started, in milliseconds of the wall clock.
     pub generation: u64,
+    /// The node's data directory.
+    pub disk: DiskId,
+    /// The rank of that directory, from its first admission on.
+    pub rank: watch::Receiver<Option<Rank>>,
 }
 
 impl Speaker {

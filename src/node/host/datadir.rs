@@ -5,6 +5,7 @@
 //! | `LOCK` | locked while a process uses the directory |
 //! | `identity.toml` | the ids of cluster, node and disk, the incarnation, which releases can read the directory, a checksum |
 //! | `identity.toml.tmp` | a copy, and the space for the next `identity.toml`, for when the disk is full |
+//! | `retired` | why the directory may never serve again (`src/node/lifecycle/retirement.rs`) |
 //! | `storage/` | the files of the storage engine |
 //! | `storage.damaged/`, `peers` | see [`aside`] |
 //! | `NEW_CLUSTER` | see [`request`] |
@@ -50,6 +51,8 @@ use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId};
 use crate::types::time::WallMs;
 
 const LOCK: &str = "LOCK";
+/// The file that says why a directory may never serve again.
+pub const RETIRED: &str = "retired";
 /// Folders that an empty file system has at its root: of ext4, of NetApp's filers, of snapper and of ZFS.
 const OF_THE_FILE_SYSTEM: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
 
@@ -290,7 +293,7 @@ fn check_no_strangers(path: &Path) -> Result<(), DataDirError> {
     }
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if ![LOCK, IDENTITY_TMP, PEERS, ASIDE, NEW_CLUSTER]
+        if ![LOCK, IDENTITY_TMP, PEERS, ASIDE, NEW_CLUSTER, RETIRED]
             .iter()
             .chain(&OF_THE_FILE_SYSTEM)
             .any(|own| name == *own)

@@ -59,6 +59,8 @@ pub enum StartError {
     NotTaken(String),
     #[error("refused by node {by}: {reason}")]
     Refused { by: NodeId, reason: String, is_older_copy: bool },
+    #[error("node.data_dir: may never serve again: {0}")]
+    Retired(String),
     #[error(
         "node {by} has seen newer data of this node than its directory holds: {reason}. Start this node again"
     )]

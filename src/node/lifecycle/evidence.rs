@@ -1,4 +1,4 @@
-//! The time by which the other nodes notice that a data directory is an older copy (`src/node/peers/hello.rs`).
+//! The time by which the other nodes notice that a data directory is an older copy (`src/ring/disks.rs`).
 //!
 //! It is the bound of this node's clock when the directory was last used. The peers compare it with what the node has told them
 //! earlier. It is kept until the directory is admitted again, because the clock goes on at each refused start.
@@ -8,7 +8,6 @@
 //! - None of the running nodes has met the node since the copy was made.
 //! - It was taken while the node ran, and after the node had stopped, all other nodes were killed instead of being shut down cleanly.
 //! - The node is started twice on it, and either the nodes that saw it run on the newer data are down, or it has `durability = "interval"`.
-//! - The directory was replaced with a new disk, and the running nodes have never seen the node with that disk.
 
 use crate::replica::mint::stored_number;
 use crate::replica::stored::LoadError;

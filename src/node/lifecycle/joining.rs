@@ -76,7 +76,10 @@ fn refusal_of(others: &[Neighbour]) -> Option<StartError> {
         Contact::Refused(refusal) => Some((other.id, refusal)),
         _ => None,
     });
-    let (by, refusal) = refusals.max_by_key(|(_, refusal)| refusal.is_final)?;
+    let (by, refusal) = refusals.max_by_key(|(_, refusal)| (refusal.is_final, refusal.is_retired))?;
+    if refusal.is_retired {
+        return Some(StartError::Retired(format!("refused by node {by}: {}", refusal.reason)));
+    }
     Some(StartError::Refused { by, reason: refusal.reason.clone(), is_older_copy: refusal.is_older_copy })
 }
 

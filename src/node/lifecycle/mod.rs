@@ -14,7 +14,7 @@
 //!
 //! While the node runs, [`report`] tells the other nodes about it, and this file looks for a reason why it
 //! must stop by itself ([`error`] lists them). Such a reason is for example a failed disk, or another process
-//! with the same node id. [`damage`] lets it start again if that heals its storage.
+//! with the same node id. [`damage`] lets it start again if that heals its storage, and [`retirement`] never.
 //!
 //! A clean stop leaves a mark in the storage ([`run_mark`]). If the mark is missing at the next start, the node may have
 //! lost its last writes, and it gives new names to its versions. So no name is used twice.
@@ -41,6 +41,7 @@ pub mod readiness;
 pub mod rejoin;
 mod reload;
 pub mod report;
+mod retirement;
 mod run_mark;
 pub mod security;
 pub mod servers;
@@ -180,6 +181,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
         dir.discard()?;
         return Box::pin(prepare(file, first_env)).await;
     }
+    retirement::check(&dir)?;
     let cluster = dir.identity().cluster_id;
     let map = own_map(&config, &env, &*storage, cluster).await.map_err(or_restart)?;
     if map.access.is_locked && config.security.mode == Mode::Off {
@@ -356,6 +358,9 @@ async fn run_in(
     {
         return Ok(());
     }
+    if let Err(StartError::Retired(reason)) = &result {
+        retirement::mark(&running.dir, reason);
+    }
     // A peer that was away has found out late that this data directory is too old. That must be stored now:
     // the node's clock has gone on, so the peer could not see it at the next start.
     if let Err(StartError::Outlived { above, .. }) = &result {
@@ -514,6 +519,7 @@ fn begin_incarnation(
     env: &Env,
     durability: Durability,
 ) -> Result<Disk, StartError> {
+    retirement::rank_older_directory(storage, dir.incarnation)?;
     let last = RunMark::load(storage)?;
     let now = env.clock.wall().0;
     if last == Some(RunMark::SyncsAtIntervals) {

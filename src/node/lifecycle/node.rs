@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
+use tonic_health::server::HealthReporter;
 
 use super::core::Core;
 use super::error::StartError;
@@ -24,12 +25,12 @@ use super::members::{Members, share_suspicions};
 use super::parts::{own_place, start_committer, start_gossip};
 use super::readiness::Ready;
 use super::report;
+use super::retirement;
 use super::run_mark::RunMark;
 use super::servers::{self, Handlers, Ports};
 use crate::antientropy::proofs::Proofs;
 use crate::frontend::admission::CallAdmission;
 use crate::frontend::grpc::goaway::GoAway;
-use crate::frontend::grpc::server::SERVICES;
 use crate::node::admission::overload::govern;
 use crate::node::admission::{Admission, Serving};
 use crate::node::antientropy::refill::Refiller;
@@ -104,7 +105,6 @@ pub struct Disk {
 pub struct Node {
     service: Arc<NodeService>,
     serving: watch::Sender<Serving>,
-    health: [tonic_health::server::HealthReporter; 2],
     links: Arc<Links>,
     committer: Committer,
     gossip: GossipHandle,
@@ -145,6 +145,7 @@ impl Node {
         let ports = servers::bind(&env, config, map.subscribe(), &metrics).await?;
         let tasks = Tasks::default();
         let is_new = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_none();
+        let rank = watch::Sender::new(retirement::stored_rank(&*storage)?);
         let durable_clock = evidence::load(&*storage, config.node.durability)?;
         let committer =
             start_committer(&env, config, storage, disk.names, &metrics, map.subscribe(), &tasks)?;
@@ -170,6 +171,7 @@ impl Node {
             listed,
             founder: founding::load(config, committer.storage())?,
             refill: refill.clone(),
+            rank: rank.subscribe(),
         });
         let (serving, serving_seen) =
             watch::channel(Serving::Starting("not yet admitted by its peers".into()));
@@ -184,7 +186,7 @@ impl Node {
         );
         let hints = Arc::new(hints.map_err(|error| StartError::Storage(error.to_string()))?);
         let admission = Arc::new(Admission::new(serving_seen.clone(), clock.clone(), &config.limits));
-        let maps = Maps::new(me.node, env.clone(), committer.clone(), map, refill.clone());
+        let maps = Maps::new(me.node, env.clone(), committer.clone(), map, refill.clone(), rank);
         let message_age = Duration::from_millis(config.repair.message_age_ms);
         let consensus = Consensus::load(&maps, &links, &hints, clock.clone(), &metrics)?;
         let core = Core {
@@ -217,7 +219,7 @@ impl Node {
         let me = core.me;
         let coordinator = core.coordinator(config, &tasks);
         let seeds = core.links.addresses_of_others();
-        let gossip = start_gossip(&core.env, config, me, core.maps.watch(), seeds, &tasks).await?;
+        let gossip = start_gossip(&core.env, config, me, &core.maps, seeds, &tasks).await?;
         let proofs = Proofs::load(core.committer.storage(), me.incarnation.number, core.clock.wall())?;
         let proofs = Arc::new(proofs);
         let repairs = core.repairs(config, proofs.clone());
@@ -302,10 +304,6 @@ impl Node {
         let node = Node {
             service,
             serving,
-            health: [
-                tonic_health::server::HealthReporter::new(),
-                tonic_health::server::HealthReporter::new(),
-            ],
             links: core.links.clone(),
             committer: core.committer.clone(),
             gossip: gossip.clone(),
@@ -335,8 +333,9 @@ impl Node {
             go_away: node.go_away.clone(),
             vigil: core.links.vigil.clone(),
         };
-        servers::serve(ports, handlers, &node.health, &node.tasks).await;
-        node.tasks.spawn("readiness", ready.publish(node.health[0].clone(), core.env.clone()));
+        let health = [HealthReporter::new(), HealthReporter::new()];
+        servers::serve(ports, handlers, &health, &node.tasks).await;
+        node.tasks.spawn("readiness", ready.publish(health[0].clone(), core.env.clone()));
         let mut members = Members {
             me: me.node,
             links: core.links.clone(),
@@ -458,6 +457,7 @@ impl Node {
         let key = schema::meta_key(schema::META_ADMITTED);
         let stored = self.committer.get(&key).await.map_err(|e| StartError::Storage(e.to_string()))?;
         self.joining().run(stored.is_some()).await?;
+        let rank = retirement::rank_at_admission(&self.service.maps, &self.links).await;
         let mut batch = Batch::new();
         if stored.is_none() {
             // The start of a refill is stored in the same batch as the admission. Otherwise a crash between
@@ -476,9 +476,13 @@ impl Node {
             batch.put(key.clone(), schema::seal(&key, &[1]));
             RunMark::serving(self.durability).put(&mut batch);
         }
+        if let Some(rank) = rank {
+            retirement::put_rank(&mut batch, rank);
+        }
         batch.delete(schema::meta_key(schema::META_EVIDENCE));
         batch.delete(schema::meta_key(schema::META_CLAIMANT));
         self.committer.write(batch).await?;
+        self.service.maps.rank.send_replace(rank);
         self.committer.tell_clock();
         self.is_admitted.store(true, Ordering::Release);
         self.admission.send_replace(true);
@@ -517,14 +521,7 @@ impl Node {
             "a node that may have lost data takes requests before its peers have admitted it"
         );
         self.serving.send_replace(Serving::Ready);
-        self.set_health(&SERVICES, tonic_health::ServingStatus::Serving).await;
         tracing::info!(node = %self.service.coordinator.me, "this node takes requests");
-    }
-
-    async fn set_health(&self, services: &[&str], status: tonic_health::ServingStatus) {
-        for name in services {
-            self.health[0].set_service_status(name, status).await;
-        }
     }
 
     /// The object that answers clients and operators, for tests and simulations in the same process.
@@ -537,9 +534,9 @@ impl Node {
         &self.tasks
     }
 
-    /// The reason why this node must stop by itself, if there is one: its storage has failed, another process
-    /// with its node id is older, one of its tasks has ended, a peer requires a new incarnation of the data, or its cluster
-    /// was founded twice.
+    /// The reason why this node must stop by itself, if there is one: its storage has failed, its data directory
+    /// is retired, another process with its node id prevails, one of its tasks has ended, a peer requires a new
+    /// incarnation of the data, or its cluster was founded twice.
     pub fn problem(&self) -> Option<StartError> {
         // A panic is reported below, with its task and its message.
         if self.committer.has_failed() && !self.committer.has_panicked() {
@@ -553,7 +550,8 @@ impl Node {
         }
         // A peer that was away when this node was admitted may know that the data directory is too old.
         if self.is_admitted.load(Ordering::Acquire)
-            && let Some(outlived) = joining::outlived(&self.links)
+            && let Some(outlived) =
+                retirement::notice(&self.service.maps, &self.links).or_else(|| joining::outlived(&self.links))
         {
             return Some(outlived);
         }
@@ -569,7 +567,6 @@ impl Node {
     /// syncs the storage.
     pub async fn drain(&self) {
         self.serving.send_replace(Serving::Draining);
-        self.set_health(&SERVICES, tonic_health::ServingStatus::NotServing).await;
         let idle = async {
             while self.service.coordinator.admission.requests() > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -10,6 +10,7 @@ use super::error::StartError;
 use super::own_address::OwnPlace;
 use crate::antientropy::forest::Forest;
 use crate::node::cluster::gossip::{self, GossipHandle};
+use crate::node::cluster::maps::Maps;
 use crate::node::cluster::speaker::Speaker;
 use crate::node::config::Config;
 use crate::node::host::env::Env;
@@ -93,7 +94,7 @@ pub(super) async fn start_gossip(
     env: &Env,
     config: &Config,
     me: Me,
-    map: watch::Receiver<Arc<ClusterMap>>,
+    maps: &Maps,
     seeds: Vec<String>,
     tasks: &Tasks,
 ) -> Result<GossipHandle, StartError> {
@@ -101,12 +102,19 @@ pub(super) async fn start_gossip(
     let failed =
         |error: std::io::Error| StartError::Gossip { address: advertised.clone(), error: error.to_string() };
     let generation = env.clock.wall().0;
-    let speaker = Speaker { node: me.node, advertised: advertised.clone(), nonce: me.nonce, generation };
+    let speaker = Speaker {
+        node: me.node,
+        advertised: advertised.clone(),
+        nonce: me.nonce,
+        generation,
+        disk: me.disk,
+        rank: maps.rank.subscribe(),
+    };
     let network = env.network.clone();
     let clock = env.clock.clone();
     let seed = env.random();
     let bind = config.listen.peer;
-    let started = gossip::start(network, clock, seed, speaker, map, bind, seeds).await;
+    let started = gossip::start(network, clock, seed, speaker, maps.watch(), bind, seeds).await;
     let (gossip, driver) = started.map_err(failed)?;
     tasks.spawn("gossip", driver);
     Ok(gossip)

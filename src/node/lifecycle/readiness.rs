@@ -13,6 +13,7 @@ use tonic_health::server::HealthReporter;
 
 use crate::api::Guarded;
 use crate::api::guard::Guard;
+use crate::frontend::grpc::server::SERVICES;
 use crate::frontend::http::health::{HttpState, Reader};
 use crate::node::admission::Serving;
 use crate::node::cluster::maps::Maps;
@@ -103,22 +104,21 @@ impl Ready {
         self.ready(Reader::User).map_or_else(Progress::NotReady, Progress::Ready)
     }
 
-    /// Keeps the services `""` and [`HAS_LINKS`] of the health protocol and the progress in `env` up to date,
-    /// for as long as the node runs.
+    /// Keeps the services of the health protocol and the progress in `env` up to date, for as long as the node runs.
     pub async fn publish(self: Arc<Ready>, health: HealthReporter, env: Env) {
         let mut serving = self.serving.clone();
         let mut unreached = self.unreached.clone();
         let mut maps = self.maps.watch();
         let mut contacts = self.links.contacts();
-        let mut was_ready = false;
-        let mut had_links = false;
+        let mut told = [false; 4];
         loop {
             let progress = self.progress();
-            let is_ready = matches!(progress, Progress::Ready(_));
-            let has_links = self.has_links();
-            for (service, before, now) in
-                [(HAS_LINKS, &mut had_links, has_links), ("", &mut was_ready, is_ready)]
-            {
+            let is_member = self.maps.current().member(self.maps.me).is_some();
+            let takes_requests = is_member && *serving.borrow() == Serving::Ready;
+            let [kv, cluster] = SERVICES.map(|service| (service, takes_requests));
+            let services =
+                [kv, cluster, (HAS_LINKS, self.has_links()), ("", matches!(progress, Progress::Ready(_)))];
+            for ((service, now), before) in services.into_iter().zip(&mut told) {
                 if std::mem::replace(before, now) != now {
                     let status = if now { ServingStatus::Serving } else { ServingStatus::NotServing };
                     health.set_service_status(service, status).await;

@@ -6,6 +6,7 @@
 //! tries at once. In a large cluster it tries less often while gossip calls the node dead. If the other node may be found at two addresses (`addresses.rs`), they are tried in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,19 +15,22 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::addresses::ListedAddresses;
+use super::disks::KnownDisks;
+pub use super::ends::{Contact, Me, Neighbour, OwnIncarnation};
 use crate::feed::entry::JournalId;
 use crate::node::host::env::{Clock as _, ClusterClock, CommitMode, Env};
 use crate::node::host::tasks::Tasks;
 use crate::node::store::Committer;
 use crate::quorum::distance::Distances;
 use crate::replica::refill::Refill;
+use crate::ring::disks::{KnownDisk, Rank, Verdict};
 use crate::ring::founding::Founder;
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
 use crate::rpc::link::{self, Introduction, LinkError, PeerLink, Vigil};
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Preamble, Release, Welcome};
 use crate::telemetry::metrics::Metrics;
-use crate::types::ids::{ClusterId, DiskId, Incarnation, NodeId, Nonce};
+use crate::types::ids::{NodeId, Nonce};
 use crate::types::time::Mono;
 use crate::version::hlc::Stamp;
 use crate::version::median::Clocks;
@@ -34,81 +38,11 @@ use crate::version::median::Clocks;
 const RETRY_MIN: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 
-/// What this node tells the other nodes about itself.
-#[derive(Debug, Clone, Copy)]
-pub struct Me {
-    /// The id of the cluster.
-    pub cluster: ClusterId,
-    /// The id of the node.
-    pub node: NodeId,
-    /// The id of its data directory.
-    pub disk: DiskId,
-    /// How often the node has been started on this data directory.
-    pub starts: u64,
-    /// The incarnation of its data when this process started. [`Links::incarnation`] has the current one.
-    pub incarnation: OwnIncarnation,
-    /// A random number for this start of the process.
-    pub nonce: Nonce,
-    /// The bound of the clock that was on the disk when this process started. It is 0 if there is none.
-    pub durable_clock: Stamp,
-}
-
-/// One incarnation of a node's data. An incarnation begins when the data directory is new, and another one begins when some
-/// of the data was lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OwnIncarnation {
-    /// Later incarnations have greater numbers.
-    pub number: Incarnation,
-    /// Whether the other nodes have not accepted this incarnation yet. Then nothing in it has been acknowledged to
-    /// anybody.
-    pub is_new: bool,
-}
-
-/// The result of the last attempt to connect to another node.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Contact {
-    /// There was no attempt yet, or the first one is in progress.
-    #[default]
-    Trying,
-    /// The other node has accepted this one. The link is up, or was up a moment ago.
-    Accepted,
-    /// The other node did not answer. The text is the error.
-    Unreachable(String),
-    /// The other node has refused this one.
-    Refused(HelloRefusal),
-}
-
 struct Peer {
     link: PeerLink,
     channel: Channel,
     /// The address to which this node connects.
     address: String,
-}
-
-/// Another node, and whether this one can reach it.
-#[derive(Debug, Clone)]
-pub struct Neighbour {
-    /// Its id.
-    pub id: NodeId,
-    /// Its name.
-    pub name: String,
-    /// The address to which this node connects.
-    pub address: String,
-    /// The result of the last attempt to connect to it.
-    pub contact: Contact,
-}
-
-impl Neighbour {
-    /// Its address. If the last attempt to connect has failed, also the reason.
-    pub fn place(&self) -> String {
-        match &self.contact {
-            Contact::Trying | Contact::Accepted => self.address.clone(),
-            Contact::Unreachable(problem) => format!("{} ({problem})", self.address),
-            Contact::Refused(refusal) => {
-                format!("{} (it refuses this node: {})", self.address, refusal.reason)
-            }
-        }
-    }
 }
 
 /// What the links need.
@@ -131,12 +65,17 @@ pub struct LinksParts {
     pub founder: Founder,
     /// Which trees of a lost disk are not refilled yet.
     pub refill: Arc<Refill>,
+    /// The rank of this node's data directory, from its first admission on.
+    pub rank: watch::Receiver<Option<Rank>>,
 }
 
 /// The links to all other nodes.
 pub struct Links {
     me: Me,
     incarnation: Mutex<OwnIncarnation>,
+    rank: watch::Receiver<Option<Rank>>,
+    /// The data directories of the other nodes.
+    pub disks: KnownDisks,
     env: Env,
     clock: Arc<ClusterClock>,
     committer: Committer,
@@ -206,10 +145,12 @@ impl Introduction for Links {
 impl Links {
     /// The links of a node before it connects to any other.
     pub fn new(parts: LinksParts) -> Arc<Links> {
-        let LinksParts { me, env, clock, committer, metrics, map, listed, founder, refill } = parts;
+        let LinksParts { me, env, clock, committer, metrics, map, listed, founder, refill, rank } = parts;
         Arc::new(Links {
             me,
             incarnation: Mutex::new(me.incarnation),
+            rank,
+            disks: KnownDisks::new(committer.clone(), map.clone()),
             env,
             clock,
             committer,
@@ -461,13 +402,18 @@ impl Links {
         self.releases.lock().insert(node, release);
     }
 
-    fn hello(&self, peer: NodeId) -> Hello {
+    /// The greeting of this node for another one.
+    pub fn hello(&self, peer: NodeId) -> Hello {
         let incarnation = self.incarnation();
+        let rank = *self.rank.borrow();
+        let floor = self.map.borrow().floor(self.me.node);
         Hello {
             cluster: self.me.cluster,
             founding: self.map.borrow().founding(),
             node: self.me.node,
             disk: self.me.disk,
+            joined: rank.unwrap_or(floor).joined,
+            born: rank.map(|rank| rank.born),
             nonce: self.me.nonce,
             incarnation: incarnation.number,
             starts: self.me.starts,
@@ -495,14 +441,7 @@ impl Links {
                 known.channel = channel.clone();
                 known.address = address;
             }
-            let up = |_: &Welcome| {
-                tracing::info!(peer = %name, "link up");
-                self.metrics.links.inc();
-                self.set_contact(peer, Contact::Accepted);
-            };
-            let observe = |clock| self.observe_clock(clock);
-            let introduction = self.clone() as Arc<dyn Introduction>;
-            let error = link.run(channel, self.hello(peer), introduction, up, observe).await;
+            let Err(error) = self.connect(peer, name, link, channel).await;
             let was_up = self.contacts.borrow().get(&peer) == Some(&Contact::Accepted);
             if was_up {
                 self.metrics.links.dec();
@@ -512,12 +451,12 @@ impl Links {
             } else {
                 turn += 1;
             }
-            if matches!(error, LinkError::Refused(_) | LinkError::Stranger(_)) {
+            if !matches!(error, LinkError::Broken(_)) {
                 self.renew_channel(peer, link);
             }
             let contact = match error {
-                LinkError::Broken(_) | LinkError::Stranger(_) => Contact::Unreachable(error.to_string()),
                 LinkError::Refused(refusal) => Contact::Refused(refusal),
+                error => Contact::Unreachable(error.to_string()),
             };
             if let Contact::Refused(HelloRefusal { reason, .. }) = &contact
                 && self.contacts.borrow().get(&peer) != Some(&contact)
@@ -536,6 +475,50 @@ impl Links {
                 () = self.pause(link, delay + jitter) => {}
             }
             delay = (delay * 2).min(RETRY_MAX);
+        }
+    }
+
+    /// Greets another node, and serves the link to it until that ends.
+    async fn connect(
+        self: &Arc<Links>,
+        peer: NodeId,
+        name: &str,
+        link: &PeerLink,
+        channel: Channel,
+    ) -> Result<Infallible, LinkError> {
+        let welcome = link::greet(channel.clone(), self.hello(peer)).await?;
+        if welcome.node != peer {
+            return Err(LinkError::Stranger(welcome.node));
+        }
+        if let Some(refusal) = welcome.refusal {
+            return Err(LinkError::Refused(refusal));
+        }
+        let disk = self.check_disk(&welcome).await?;
+        let retired = async {
+            match disk {
+                Some(disk) => self.disks.until_retired(peer, disk).await,
+                None => std::future::pending().await,
+            }
+        };
+        let up = || {
+            tracing::info!(peer = %name, "link up");
+            self.metrics.links.inc();
+            self.set_contact(peer, Contact::Accepted);
+        };
+        let observe = |clock| self.observe_clock(clock);
+        Err(link.run(channel, welcome, self.clone(), up, observe, retired).await)
+    }
+
+    /// The data directory of the process that has answered, if it names one. Fails if that is outdated.
+    async fn check_disk(&self, welcome: &Welcome) -> Result<Option<KnownDisk>, LinkError> {
+        let Some(greeting) = &welcome.greeting else { return Ok(None) };
+        match self.disks.judge(greeting).await.map_err(LinkError::Broken)?.verdict {
+            Verdict::Known(disk) | Verdict::Take(disk) => Ok(Some(disk)),
+            Verdict::Copy
+            | Verdict::WentBack(_)
+            | Verdict::TooEarly(_)
+            | Verdict::Displaced
+            | Verdict::Retired => Err(LinkError::Outdated),
         }
     }
 

@@ -8,7 +8,8 @@
 //!    (`Hello`) with the ids of the cluster, the node and its disk. If it reaches no node at all, [`contacts`] looks
 //!    for one.
 //! 2. [`hello`] is the other side of that. It checks the greeting of another node, and accepts or refuses it.
-//!    The other node may have a copy of an old disk, or a second process may use its id.
+//!    A second process may use the id of the other node. Both ends ask [`disks`] whether the other one has the
+//!    present data directory of its node.
 //! 3. [`ask`] sends a request on a connection that is up, and returns the answer. Requests of clients and
 //!    all background jobs use it.
 //!
@@ -22,6 +23,8 @@ pub mod addresses;
 pub mod ask;
 pub mod consents;
 pub mod contacts;
+pub mod disks;
+mod ends;
 pub mod hello;
 pub mod last_contact;
 pub mod links;

@@ -55,6 +55,7 @@ pub fn node(storage: Arc<dyn Storage>, map: &watch::Sender<Arc<ClusterMap>>) -> 
         map: map.subscribe(),
         listed: ListedAddresses::default(),
         refill: Arc::default(),
+        rank: watch::channel(None).1,
     });
     SampleNode { links, committer, clock, metrics }
 }

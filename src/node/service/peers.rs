@@ -332,6 +332,10 @@ impl PeerHandler for Peers {
         self.handshakes.accepts(node, nonce)
     }
 
+    fn is_present(&self, node: NodeId, nonce: Nonce) -> bool {
+        self.handshakes.is_present(node, nonce)
+    }
+
     fn called_by(&self, node: NodeId) {
         self.handshakes.called_by(node);
     }

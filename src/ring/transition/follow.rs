@@ -31,6 +31,9 @@ impl ClusterMap {
         if self.plans.staged.len() > limits::NODES_MAX {
             return broken("plans: too many wishes");
         }
+        if !self.plans.floors.is_empty() && !self.level.brings().disk_floors {
+            return broken("plans: floors of data directories are not known at this level");
+        }
         let automation = &self.plans.automation;
         let is_known = self.level.brings().automation || *automation == Automation::default();
         if !is_known || !automation.requests.iter().all(|request| self.plans.staged.contains(request)) {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::quorum::Quorum;
 use crate::ring::member::Member;
+use crate::ring::rank::Rank;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::Keyspace;
 
@@ -166,6 +167,9 @@ pub struct Plans {
     /// The encoded map has this apart from the other fields (`src/ring/sections.rs`).
     #[serde(skip)]
     pub automation: Automation,
+    /// The least rank with which a data directory of each node may serve. It is encoded apart too.
+    #[serde(skip)]
+    pub floors: BTreeMap<NodeId, Rank>,
 }
 
 impl Plans {

@@ -19,6 +19,7 @@ use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::ring::member::{Member, check_members};
 use crate::ring::placement::{Placement, Wanted, check_weight, place};
+use crate::ring::rank::Rank;
 use crate::ring::release::{Feature, ReleaseLevel};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
@@ -341,6 +342,10 @@ impl ClusterMap {
         next.layout.owners = Owners::Tables(self.layout.owners.to_tables(&self.keyspaces));
         next.replace_members(members);
         next.plans.voteless.extend(&change.added);
+        next.plans.floors.retain(|node, _| self.member(*node).is_some());
+        for newcomer in &change.added {
+            next.raise_floor(*newcomer, Rank { joined: next.version, ..Rank::LEAST });
+        }
         next.resize_ledger(&mut change);
         next.resize_volumes(&mut change);
         next.separate(&change.quorums);

@@ -28,6 +28,9 @@ pub struct Hello {
     pub node: NodeId,
     /// The id of the node's data directory.
     pub disk: DiskId,
+    /// The two parts of the rank of that directory (`src/ring/disks.rs`).
+    pub joined: MapVersion,
+    pub born: Option<Incarnation>,
     /// A random number that names this run of the node's process.
     pub nonce: Nonce,
     /// The incarnation of the node's data. A node begins a new one when its data may be lost.
@@ -54,6 +57,8 @@ pub struct HelloRefusal {
     pub is_final: bool,
     /// Whether the node's data directory has fewer starts than the known one.
     pub is_older_copy: bool,
+    /// Whether the node's data directory may never serve again.
+    pub is_retired: bool,
     /// If given, the node will be accepted when it begins a new incarnation of its data above this one.
     pub renew_above: Option<Incarnation>,
 }
@@ -67,6 +72,16 @@ impl HelloRefusal {
     /// A final refusal: the node will never be accepted in its present state.
     pub fn for_good(reason: impl Into<String>) -> HelloRefusal {
         HelloRefusal { is_final: true, ..HelloRefusal::for_now(reason) }
+    }
+
+    /// The final refusal of a data directory that may never serve again.
+    pub fn retired(reason: impl Into<String>) -> HelloRefusal {
+        HelloRefusal { is_retired: true, ..HelloRefusal::for_good(reason) }
+    }
+
+    /// A refusal that ends when the node begins an incarnation above this one.
+    pub fn until_above(above: Incarnation, reason: impl Into<String>) -> HelloRefusal {
+        HelloRefusal { renew_above: Some(above), ..HelloRefusal::for_now(reason) }
     }
 
     /// The final refusal of an older copy. The reason must contain [`IS_OLDER_COPY`].
@@ -97,6 +112,8 @@ pub struct Welcome {
     pub release: Release,
     /// The `host:port` at which Redis clients reach it; empty if they can't.
     pub redis_address: String,
+    /// The answering node's own greeting. `None` in a refusal, and from a release below level 16.
+    pub greeting: Option<Hello>,
 }
 
 /// The release that a node runs.
@@ -133,6 +150,8 @@ impl Hello {
             founding_id: self.founding.map_or(0, |id| id.0),
             node_id: self.node.to_string(),
             disk_id: self.disk.to_string(),
+            rank_born: self.born.map(|born| born.0),
+            rank_joined: self.joined.0,
             nonce: self.nonce.to_string(),
             incarnation: self.incarnation.0,
             starts: self.starts,
@@ -158,6 +177,8 @@ impl Hello {
             founding: founding_of(hello.founding_id),
             node: id("node_id", &hello.node_id)?,
             disk: id("disk_id", &hello.disk_id)?,
+            joined: MapVersion(hello.rank_joined),
+            born: hello.rank_born.map(Incarnation),
             nonce: id("nonce", &hello.nonce)?,
             incarnation: Incarnation(hello.incarnation),
             starts: hello.starts,
@@ -197,6 +218,8 @@ impl Welcome {
             release_level: self.release.level.0,
             release: self.release.name,
             redis_address: self.redis_address,
+            retired: refusal.is_retired,
+            greeting: self.greeting.map(Hello::to_wire),
         }
     }
 
@@ -206,11 +229,13 @@ impl Welcome {
             is_older_copy: welcome.older_copy.unwrap_or_else(|| welcome.refused.contains(IS_OLDER_COPY)),
             reason: welcome.refused,
             is_final: welcome.r#final,
+            is_retired: welcome.retired,
             renew_above: (welcome.renew_above > 0).then_some(Incarnation(welcome.renew_above)),
         });
         Some(Welcome {
             release: Release::read(welcome.release_level, &welcome.release),
             redis_address: welcome.redis_address,
+            greeting: welcome.greeting.as_ref().map(Hello::read).transpose().ok()?,
             refusal,
             node: welcome.node_id.parse().ok()?,
             nonce: welcome.nonce.parse().ok()?,

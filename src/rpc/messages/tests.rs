@@ -417,6 +417,8 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
         founding: Some(crate::types::ids::FoundingId(9)),
         node: NodeId(2),
         disk: DiskId(3),
+        joined: MapVersion(10),
+        born: Some(Incarnation(0)),
         nonce: Nonce(4),
         incarnation: Incarnation(5),
         starts: 6,
@@ -438,7 +440,7 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
     let clocks = Clocks { wall: WallMs(1), believed: WallMs(2), up: Mono(3), knows_time: true };
     let renew = HelloRefusal { renew_above: Some(Incarnation(4)), ..HelloRefusal::for_now("a copy") };
     let copy = HelloRefusal::older_copy("start 3: this is an older copy");
-    for refusal in [None, Some(renew), Some(copy), Some(HelloRefusal::for_good("retired"))] {
+    for refusal in [None, Some(renew), Some(copy), Some(HelloRefusal::retired("retired"))] {
         let welcome = Welcome {
             refusal,
             node: NodeId(1),
@@ -449,6 +451,7 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
             clocks: Some(clocks),
             release: Release::own(),
             redis_address: "db1:6379".into(),
+            greeting: Some(hello),
         };
         let of_older_node = proto::HelloResponse { older_copy: None, ..welcome.clone().to_wire() };
         assert_eq!(Welcome::read(of_older_node).as_ref(), Some(&welcome));

@@ -18,6 +18,7 @@ mod consent;
 mod cut;
 mod dating;
 mod dead;
+mod disks;
 mod dispatch;
 mod feed;
 mod filer;
@@ -188,6 +189,7 @@ const MACHINES: [(&str, Begin); 54] = [
     ("pace", rebalance::pace),
     ("agenda", rebalance::agenda),
     ("founder", founding::founder),
+    ("witness", disks::witness),
     ("automatic", automatic::judge),
     ("dead", dead::judge),
     ("autopilot", autopilot::autopilot),

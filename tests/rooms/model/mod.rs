@@ -11,6 +11,7 @@
 mod cas;
 mod dating;
 pub mod dead;
+mod disks;
 mod fallbacks;
 mod feed;
 mod filers;

@@ -15,6 +15,7 @@ use quoral::ring::modes::{IndexChange, ModesUpdate};
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
+use quoral::ring::transition::plans::StagedChange;
 use quoral::ring::transition::requests::leave_of;
 use quoral::ring::transition::staging::{ClusterEdit, OwnEdit};
 use quoral::ring::volumes::Upkeep;
@@ -248,4 +249,21 @@ fn a_restored_keyspace_has_these_bytes_and_needs_level_15() {
     assert_section(&map, 18, &[&[1, 2]]);
     assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(14), ..map.clone() }.encode()).is_err());
     assert!(changed(&map, KeyspaceChange::Drop("a".into())).modes.restored.is_empty());
+}
+
+#[test]
+fn the_floor_of_a_newcomer_has_these_bytes_and_needs_level_16() {
+    let _guard = keep_out();
+    let joined = |level| {
+        let mut map = ClusterMap { level: ReleaseLevel(level), ..samples::map(3) };
+        let newcomer = samples::map(4).layout.members[3].clone();
+        for edit in [ClusterEdit::Stage(StagedChange::Add(newcomer)), ClusterEdit::Commit(7)] {
+            map = map.edited(&edit, None).expect("allowed").expect("it is new");
+        }
+        map
+    };
+    let node_4_since_map_3 = [1, 4, 3, 0];
+    assert_section(&joined(16), 19, &[&node_4_since_map_3]);
+    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(15), ..joined(16) }.encode()).is_err());
+    assert!(joined(15).plans.floors.is_empty());
 }

@@ -51,6 +51,8 @@ pub struct Host {
     pub standstill: Standstill,
     /// Whether its node was told to leave the cluster. Then the others may refuse it at a start.
     pub leaves: AtomicBool,
+    /// Whether another host has the id of its node. Then one of the two nodes ends.
+    pub(super) has_twin: AtomicBool,
     /// Its node lets time pass for the volumes of histories, until the newest one has this number.
     pub wanted_volumes: AtomicU32,
     /// Its node adds this to the ages of all volumes, and then sets it to 0.
@@ -159,7 +161,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
     let node = |index: usize| BootstrapNode {
         id: NodeId(index as u64 + 1),
         name: name(index),
-        address: format!("{}:7401", name(index)),
+        address: setup.peer_address(index),
         zone: zone(index),
         weight: 1,
     };
@@ -185,7 +187,7 @@ pub(super) fn config(index: usize, setup: &Setup) -> Config {
             peer: any(7401),
             http: any(7402),
             advertise_client: Some(format!("{}:7400", name(index))),
-            advertise_peer: Some(format!("{}:7401", name(index))),
+            advertise_peer: Some(setup.peer_address(index)),
             peer_delays: Vec::new(),
         },
         bootstrap: BootstrapConfig {
@@ -300,7 +302,7 @@ async fn live(
             drop(node);
             return pending().await;
         }
-        Err(StartError::Refused { .. }) if host.leaves.load(Ordering::Relaxed) => {
+        Err(StartError::Refused { .. } | StartError::Retired(_)) if host.leaves.load(Ordering::Relaxed) => {
             drop(node);
             return pending().await;
         }
@@ -315,35 +317,46 @@ async fn live(
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     host.ready.store(false, Ordering::Relaxed);
-    // The node ended because a task panicked. No simulated fault excuses a panic.
-    if let Some(ended @ StartError::Ended(_)) = node.problem() {
-        return Err(ended.into());
+    match node.problem() {
+        // The node ended because a task panicked. No simulated fault excuses a panic.
+        Some(ended @ StartError::Ended(_)) => return Err(ended.into()),
+        Some(StartError::Retired(_) | StartError::Duplicate { .. })
+            if host.has_twin.load(Ordering::Relaxed) =>
+        {
+            host.has_exited.store(true, Ordering::Relaxed);
+            drop(node);
+        }
+        // The real process would end now. The simulated one stays here until the scenario crashes it.
+        _ => {}
     }
-    // The real process would end now. The simulated one stays here until the scenario crashes it.
     pending().await
 }
 
-/// Adds the host of a node to the simulation.
+/// Adds a host to the simulation. Its node has the id and the name of the node of the host `node_of`.
 pub(super) fn add_host(
     sim: &mut Sim<'static>,
     index: usize,
+    node_of: usize,
     setup: &Setup,
     map: &ClusterMap,
     loss: &Loss,
 ) -> Arc<Host> {
-    let config = config(index, setup);
+    let own = config(index, setup);
+    let name = own.node.name.clone();
+    let config = Config { node: config(node_of, setup).node, ..own };
     let storage = Arc::new(MemoryStorage::new());
     if setup.has_shards {
         storage.set_busy_every(13);
         storage.set_defers_peeks();
     }
     let host = Arc::new(Host {
-        name: config.node.name.clone(),
+        name,
         id: config.node.id,
         storage,
         offset: Arc::new(AtomicU64::new(setup.offsets[index])),
         standstill: Standstill::default(),
         leaves: AtomicBool::new(false),
+        has_twin: AtomicBool::new(false),
         wanted_volumes: AtomicU32::new(0),
         passed_ms: AtomicU64::new(0),
         lives: AtomicU64::new(0),

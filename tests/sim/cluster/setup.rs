@@ -77,6 +77,8 @@ pub struct Setup {
     pub serves_redis: bool,
     /// Unless this is 0, the nodes commit their requests and remove a dead node by themselves.
     pub dead_after_ms: u64,
+    /// Whether the map has the IP addresses of the nodes. A node replaces only such an address by its own.
+    pub has_numeric_addresses: bool,
 }
 
 impl Setup {
@@ -110,6 +112,13 @@ impl Setup {
             serves_dynamodb: false,
             serves_redis: false,
             dead_after_ms: 0,
+            has_numeric_addresses: false,
         }
+    }
+
+    /// The address at which the other nodes find the host with this index.
+    pub fn peer_address(&self, index: usize) -> String {
+        let prefix = if self.has_numeric_addresses { "192.168.0." } else { "n" };
+        format!("{prefix}{}:7401", index + 1)
     }
 }

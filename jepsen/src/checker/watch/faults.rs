@@ -46,7 +46,7 @@ impl Faults {
     pub(super) fn gap(&self, message: &str, time: u64) -> (&'static str, bool) {
         let count =
             |name: &str| self.0.iter().filter(|period| period.name == name && period.began <= time).count();
-        let lost_disks = count("wipe") + count("flip") + count("kill-when-ready");
+        let lost_disks = count("wipe") + count("outlive") + count("flip") + count("kill-when-ready");
         let may_have_left = count("members") + count("kill-when-ready") > 0;
         // Other journals point into that of a lost disk only if it was the source of an earlier transfer.
         let lost_source = lost_disks > 0 && lost_disks + count("replicas") > 1;
