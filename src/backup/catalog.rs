@@ -178,6 +178,9 @@ pub struct Selection {
     pub users: Option<Vec<SavedUser>>,
     /// What the newest backup has left out, and no other one here has.
     pub left_out: Vec<String>,
+    /// The `cas` keyspaces that the newest backup has neither saved nor left out. They were dropped, or its user can't
+    /// see them. They cause no refusal, because no later backup of that user could end it.
+    pub unlisted: Vec<String>,
     pub is_done: bool,
     /// Whether it surely has all keyspaces that were asked for.
     pub is_complete: bool,
@@ -225,11 +228,12 @@ impl Selection {
     /// Says why a restore may get a part of a transaction.
     pub fn split(&self) -> Option<String> {
         // A keyspace that is restored from saved changes has whole transactions, even if the records of its backup have not.
-        let split = self.unchanged(Saved::is_split);
+        let split = self.unchanged(|saved| saved.is_split() && !self.unlisted.contains(&saved.name));
         if !split.is_empty() {
             return Some(format!("the backup of {} is not whole", some_names(&split)));
         }
-        let backups: BTreeSet<_> = self.cas_backups.values().collect();
+        let listed = self.cas_backups.iter().filter(|(name, _)| !self.unlisted.contains(name));
+        let backups: BTreeSet<_> = listed.map(|(_, taken)| taken).collect();
         (backups.len() > 1).then(|| "the `cas` keyspaces come from different backups".into())
     }
 
@@ -241,6 +245,11 @@ impl Selection {
             return;
         }
         manifest.keyspaces.retain(|saved| !self.keyspaces.contains_key(&saved.name));
+        for saved in &manifest.keyspaces {
+            if self.cluster.is_some() && saved.has_transactions() && !self.left_out.contains(&saved.name) {
+                self.unlisted.push(saved.name.clone());
+            }
+        }
         self.take(manifest.number, manifest.keyspaces);
         if self.cluster.is_none() && only.is_none() {
             self.left_out = manifest.left_out;
@@ -283,6 +292,7 @@ impl Selection {
         self.exact.extend(covering.iter().map(|saved| (saved.name.clone(), name)));
         self.take(manifest.number, covering);
         self.left_out.retain(|name| !self.exact.contains_key(name));
+        self.unlisted.retain(|name| !self.exact.contains_key(name));
         self.too_new.retain(|name| !self.exact.contains_key(name));
         is_conclusive
     }
@@ -315,6 +325,7 @@ mod tests {
             let mut selection = Selection::default();
             for (names, whole) in backups {
                 let mut manifest = Manifest::sample(1, "c", false, names);
+                manifest.left_out = vec!["b".into()];
                 for saved in manifest.keyspaces.iter_mut().filter(|saved| saved.name != "lww") {
                     saved.settings.conflicts = crate::types::policy::Conflicts::Cas;
                     saved.whole = *whole;
@@ -325,6 +336,7 @@ mod tests {
         };
         assert_eq!(split(&[(&["a", "b"], Some(true)), (&["a", "lww"], Some(false))]), "");
         assert!(split(&[(&["a"], Some(true)), (&["b"], Some(true))]).contains("different backups"));
+        assert_eq!(split(&[(&["a"], Some(true)), (&["a", "dropped"], Some(false))]), "");
         assert!(split(&[(&["a", "lww"], Some(false))]).contains("of a is not whole"));
     }
 

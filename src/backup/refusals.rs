@@ -58,7 +58,9 @@ impl Catalog {
         let is_whole = |manifest: &Manifest| match only {
             Some(name) => find(manifest, name).is_some_and(|saved| !saved.is_split()),
             None => {
-                let mut cas = selection.keyspaces.values().filter(|(_, saved)| saved.has_transactions());
+                let mut cas = selection.keyspaces.values().filter(|(_, saved)| {
+                    saved.has_transactions() && !selection.unlisted.contains(&saved.name)
+                });
                 let has_all =
                     manifest.complete || cas.all(|(_, saved)| find(manifest, &saved.name).is_some());
                 has_all && !manifest.keyspaces.iter().any(Saved::is_split)

@@ -283,6 +283,13 @@ impl Restore<'_> {
         if let Some(lack) = selection.lack().filter(|_| self.new_name.is_none()) {
             note(format!("restore: {lack}"));
         }
+        if self.with_data && !selection.unlisted.is_empty() {
+            note(format!(
+                "restore: warning: the newest backup does not know of {}, so that data comes from an earlier one, \
+                 and may have a part of a transaction",
+                some_names(&selection.unlisted)
+            ));
+        }
         let unknown = selection.unchanged(|saved| saved.is_whole().is_none());
         let unknown = (!unknown.is_empty())
             .then(|| format!("the backup of {} is not known to be whole", some_names(&unknown)));

@@ -55,12 +55,27 @@ async fn a_part_of_a_transaction_is_refused_with_the_newest_whole_backup() {
         assert!(refusal(&place, only, Some(100)).await.contains("There is no whole backup up to that time"));
         assert_eq!(refusal(&place, only, Some(300)).await, "");
     }
-    for (number, name) in [(6, "a"), (7, "b")] {
+    for (number, name, other) in [(6, "a", "b"), (7, "b", "a")] {
         let mut single = manifest(number, vec![saved(number, name, None)]);
         single.complete = false;
+        single.left_out = vec![other.into()];
         place.add(single).await;
     }
     let said = refusal(&place, None, None).await;
     assert!(said.contains("different backups") && said.contains("pass --at 300Z"), "{said}");
     assert_eq!(refusal(&place, Some("a"), None).await, "");
+}
+
+#[tokio::test]
+async fn a_dropped_keyspace_causes_no_refusal_if_no_backup_is_complete() {
+    let place = Place::new();
+    for (number, names, whole) in [(1, "a dropped", true), (2, "a", true), (3, "a", false)] {
+        let mut partial = manifest(number, names.split(' ').map(|name| saved(number, name, None)).collect());
+        partial.complete = false;
+        partial.keyspaces.iter_mut().for_each(|saved| saved.whole = Some(whole));
+        place.add(partial).await;
+    }
+    assert!(refusal(&place, None, None).await.contains("pass --at 200Z"));
+    assert_eq!(refusal(&place, None, Some(200)).await, "");
+    assert_eq!(place.select(None, 200).await.expect("a backup").1.unlisted, ["dropped"]);
 }
