@@ -47,7 +47,12 @@ async fn decide(
             }
             None => {
                 if before.open_stream().is_some() {
-                    uses::stream_end(call, &before).await?;
+                    let ended = uses::stream_end(call, &before).await;
+                    // A table must always be deletable. Only a cluster without the drain after the drop
+                    // (`src/ring/endings.rs`) would lose the last records in silence.
+                    if !before.map.level.brings().history_gaps {
+                        ended?;
+                    }
                 }
                 KeyspaceChange::Drop(name.to_owned())
             }
