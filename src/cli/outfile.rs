@@ -5,7 +5,8 @@
 //!    it is complete. Until then, other processes see the old contents. If the disk gets full, the old
 //!    contents stay as they were.
 //! 2. The draft has the owner and the permissions of the file that it replaces before anything is written to
-//!    it. A new file is only for its owner, because most have keys and values.
+//!    it. A new file is only for its owner, because most have keys and values. So is the draft of a dump,
+//!    because earlier releases let everybody read the dump that it replaces.
 //! 3. A symlink stays. The file that it leads to is replaced, or created if there is none.
 //! 4. A pipe, a device, a terminal or `/dev/stdout` is written into.
 //! 5. A plain file is written into, too, if it can't be replaced by a new one: because it has other names
@@ -29,6 +30,8 @@ use super::output::CliError;
 const LINKS_MAX: u32 = 40;
 /// The mode of a new file with data.
 pub const PRIVATE: u32 = 0o600;
+/// All bits of a mode that are permissions.
+const PERMISSIONS: u32 = 0o7777;
 
 /// An open output file.
 pub enum OutFile {
@@ -60,7 +63,7 @@ pub fn write_public(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
 
 fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CliError> {
     let failed = |error| CliError::file(path, &error);
-    match open_with_mode(path, ".new", mode)? {
+    match open_with_mode(path, ".new", mode, PERMISSIONS)? {
         OutFile::AsItIs(mut file) => file.write_all(bytes).map_err(failed),
         OutFile::Draft(mut file, draft) => {
             let written = file.set_len(0).and_then(|()| file.write_all(bytes));
@@ -75,12 +78,13 @@ fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CliError>
     }
 }
 
-/// Opens the file that `path` leads to. The name of a draft ends in `ending`.
+/// Opens the file that `path` leads to. The name of a draft ends in `ending`, and only its owner can read it.
 pub fn open(path: &Path, ending: &str) -> Result<OutFile, CliError> {
-    open_with_mode(path, ending, PRIVATE)
+    open_with_mode(path, ending, PRIVATE, PRIVATE)
 }
 
-fn open_with_mode(path: &Path, ending: &str, mode: u32) -> Result<OutFile, CliError> {
+/// A new file gets `mode`. A replaced one keeps those of its permissions that are in `kept`.
+fn open_with_mode(path: &Path, ending: &str, mode: u32, kept: u32) -> Result<OutFile, CliError> {
     let failed = |error| CliError::file(path, &error);
     let target = behind(path).map_err(failed)?;
     let old = match fs::metadata(&target) {
@@ -94,7 +98,7 @@ fn open_with_mode(path: &Path, ending: &str, mode: u32) -> Result<OutFile, CliEr
     let path = beside(&target, ending);
     let draft = match &old {
         Some(old) if has_other_names_or_rights(&target, old) => Err(ErrorKind::PermissionDenied.into()),
-        old => open_draft(&path, old.as_ref(), mode),
+        old => open_draft(&path, old.as_ref(), mode, kept),
     };
     match draft {
         Ok(file) => Ok(OutFile::Draft(file, Draft { path, target })),
@@ -163,13 +167,13 @@ fn has_other_names_or_rights(path: &Path, file: &Metadata) -> bool {
     file.nlink() > 1 || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 0]).is_ok()
 }
 
-/// Opens or creates a draft with the owner and the permissions of `old`, or else with at most `mode`.
-fn open_draft(path: &Path, old: Option<&Metadata>, mode: u32) -> io::Result<File> {
+/// Opens or creates a draft with the owner and the `kept` permissions of `old`, or else with at most `mode`.
+fn open_draft(path: &Path, old: Option<&Metadata>, mode: u32, kept: u32) -> io::Result<File> {
     let file = OpenOptions::new()
         .create(true)
         .write(true)
         .truncate(false)
-        .mode(old.map_or(mode, |old| old.mode() & 0o666))
+        .mode(old.map_or(mode, |old| old.mode() & kept & 0o666))
         // Symlinks are refused. Other users may be able to write to this directory, and could have put a
         // symlink with this name there.
         .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
@@ -179,7 +183,7 @@ fn open_draft(path: &Path, old: Option<&Metadata>, mode: u32) -> io::Result<File
         let _ = file.set_permissions(Permissions::from_mode(file.metadata()?.mode() & mode));
         return Ok(file);
     };
-    match give_rights(&file, old) {
+    match give_rights(&file, old, old.mode() & kept) {
         Ok(()) => Ok(file),
         Err(error) => {
             // The draft can't be used, so it is removed. If that fails too, only the first error is reported.
@@ -189,13 +193,13 @@ fn open_draft(path: &Path, old: Option<&Metadata>, mode: u32) -> io::Result<File
     }
 }
 
-fn give_rights(file: &File, old: &Metadata) -> io::Result<()> {
+fn give_rights(file: &File, old: &Metadata, mode: u32) -> io::Result<()> {
     let new = file.metadata()?;
     if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
         fchown(file, Some(old.uid()), Some(old.gid()))?;
     }
-    if new.permissions().mode() != old.permissions().mode() {
-        file.set_permissions(old.permissions())?;
+    if new.mode() & PERMISSIONS != mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
     }
     Ok(())
 }

@@ -42,10 +42,10 @@ fn a_plain_file_is_replaced_whole_and_keeps_its_rights_and_owner() {
 }
 
 #[test]
-fn a_draft_is_never_open_to_more_people_than_the_file_that_it_replaces() {
+fn the_draft_of_a_dump_is_private_even_if_the_file_that_it_replaces_is_not() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = made(dir.path(), "secret", "s");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("changed");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).expect("changed");
     let Ok(OutFile::Draft(file, draft)) = open(&path, ".partial") else { panic!("no draft") };
     assert_eq!(file.metadata().expect("there").mode() & 0o777, 0o600);
     assert_eq!(draft.path, dir.path().canonicalize().expect("there").join("secret.partial"));
