@@ -11,7 +11,6 @@ use self::values::{Ttl, parse_level, parse_quota, parse_ttl, replicas, show_quot
 use super::global::{Global, parse_duration, whole};
 use super::history::list::kept_line;
 use super::history::switch::{HistoryArgs, tell_other_uses};
-use super::mirrored;
 use super::output::{self, CliError, CliResult, Exit, Op};
 use super::request::{self, not_found};
 use crate::cli::columns;
@@ -19,7 +18,6 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::dynamodb::table::Table;
 use crate::proto;
 use crate::report::histories::info_json;
-use crate::ring::layout::DEFAULT_KEYSPACE;
 use crate::types::error::Applied;
 use crate::types::limits::N_MAX;
 use crate::types::policy::Level;
@@ -56,7 +54,8 @@ pub enum KeyspaceVerb {
     Update(UpdateArgs),
     /// Drop a keyspace and delete all its keys.
     ///
-    /// Exits 3 if it does not exist, 4 if the cluster map was changed meanwhile, 2 while it has other sites.
+    /// Exits 3 if it does not exist, 4 if the cluster map was changed meanwhile, 2 while it has other sites,
+    /// and 6 if the drop is stored but nodes that are away could still serve the keyspace.
     Drop(DropArgs),
 }
 
@@ -147,7 +146,8 @@ pub struct CreateArgs {
     conflicts: String,
     /// Replicas of each key. [default: 3]
     ///
-    /// With fewer than 3 nodes, the default is the number of nodes. `quoral cluster replicas` changes it later.
+    /// With fewer than 3 nodes, the default is the number of nodes, and rises to 3 when the cluster has grown.
+    /// `quoral cluster replicas` changes it later.
     #[arg(long, value_parser = whole::<u32>(1..=N_MAX.into()))]
     n: Option<u32>,
     /// Consistency level: replicas that must answer a get. [default: more than half of n]
@@ -331,13 +331,6 @@ impl DropArgs {
         // A keyspace that is not in the list is no error here: the node's map may be old, or the caller may lack the
         // right to see it. The requests below report the proper error.
         let listed = list(global).await?.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
-        if let Some(keyspace) = &listed
-            // The node refuses to drop `default` anyway, unless a restore has closed it.
-            && (name != DEFAULT_KEYSPACE || !keyspace.restoring.is_empty())
-            && let Some(objection) = mirrored::objection(&global.client()?, keyspace).await?
-        {
-            return Err(CliError::usage(objection));
-        }
         if !yes {
             // First the keyspace is looked up. If it does not exist, the user gets the usual error, and no
             // request to confirm the drop.

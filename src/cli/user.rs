@@ -27,7 +27,8 @@ use crate::types::time::WallMs;
   quoral user token add shop --expires 90d
 
 These commands need cluster.key, or a user with the right admin. They exit 3 if
-the user, the token or the keyspace does not exist.")]
+the user, the token or the keyspace does not exist. A revocation or a removal
+exits 6 if it is stored, but a node has not confirmed it.")]
 pub enum UserVerb {
     /// Add a user and print its first token; exits 4 if the name is taken.
     #[command(after_help = "Examples:
@@ -335,18 +336,22 @@ fn report(
             output::print_line(plain(&token))?;
         }
     }
-    if !nodes_behind.is_empty() {
-        output::note(columns::wrap(WIDTH, &behind_text(&nodes_behind, change)).trim_end());
+    if nodes_behind.is_empty() {
+        return Ok(Exit::Done);
     }
-    Ok(Exit::Done)
+    output::note(columns::wrap(WIDTH, &behind_text(&nodes_behind, change)).trim_end());
+    Ok(match change {
+        Change::Allows => Exit::Done,
+        Change::Forbids => Exit::Unknown,
+    })
 }
 
 fn behind_text(nodes: &[String], change: Change) -> String {
     let meaning = match change {
         Change::Allows => "Until a node hears of it, it refuses what the change allows.",
         Change::Forbids => {
-            "Until a node hears of it, it still allows what the change forbids. If such a node runs and clients can reach \
-             it, stop it or bring it back to the cluster."
+            "The change is stored, but until a node hears of it, it still allows what the change forbids. If such a node \
+             runs and clients can reach it, stop it or bring it back to the cluster."
         }
     };
     format!("These nodes have not confirmed the change: {}. {meaning}", nodes.join(", "))

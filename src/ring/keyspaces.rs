@@ -23,6 +23,7 @@ use std::sync::Arc;
 use super::access::Audited;
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, KeyspaceError, NewKeyspace};
 use super::modes::{IndexChange, ModesUpdate};
+use super::notices::Confirmed;
 use super::sites::SiteChange;
 use super::transition::plans::StagedChange;
 use crate::types::error::Invalid;
@@ -214,9 +215,14 @@ impl Edit {
             return Err(KeyspaceError::InDoubt);
         }
         next.check_closing(map, &old)?;
+        if !next.modes.restoring.contains_key(&old.id) {
+            // Only the closed successor of `default` can have the name of a drop that waits.
+            map.check_drop_heard(name, &Confirmed::new())?;
+        }
         next.keyspaces.iter_mut().filter(|keyspace| keyspace.id == new.id).for_each(|k| *k = new.clone());
         next.check_modes()?;
         next.plans.keep_quorums(&old, &new);
+        next.note_updated(&old, &new);
         Ok(Next::Propose(next, new))
     }
 
@@ -229,14 +235,15 @@ impl Edit {
                 None => Err(Edit::gone(map, name)),
             };
         };
-        map.modes.check_droppable(&old)?;
         // The keyspace still exists, so no earlier proposal of this change was decided.
         let is_default = name == DEFAULT_KEYSPACE;
         let mut next = if is_default { map.with_successor(&old)? } else { map.next_version()? };
+        map.modes.check_droppable(&old)?;
         if self.is_undrained {
             next.note_undrained_drop(old.id);
         }
         next.drop_keyspace(old.id, self.now);
+        next.add_drop_notice(map, &old);
         // It may have been the target of a restore.
         next.end_unused_logs();
         let in_use =
@@ -296,6 +303,7 @@ impl ClusterMap {
             modes,
         })?;
         Arc::make_mut(&mut next.access).pass_on(id, self.next_keyspace);
+        next.inherit_unchosen(id, self.next_keyspace);
         Ok(next)
     }
 

@@ -27,6 +27,7 @@ use super::access::Access;
 pub use super::member::Member;
 use super::member::{check_addresses, check_members};
 use super::modes::{IndexError, Modes, ModesUpdate};
+use super::notices::{Confirmed, UnheardDrop};
 use super::partition::Partitions;
 use super::placement::{self, Wanted};
 use super::release::{Feature, ReleaseLevel};
@@ -160,6 +161,9 @@ pub enum KeyspaceError {
     /// The change may have been decided in a version that this node has not seen.
     #[error("the change may have been made")]
     InDoubt,
+    /// Members that are away may still serve a dropped keyspace with this name.
+    #[error(transparent)]
+    UnheardDrop(#[from] UnheardDrop),
     /// The name of an index is taken, or unknown.
     #[error(transparent)]
     Index(#[from] IndexError),
@@ -286,15 +290,18 @@ impl ClusterMap {
         if let Some(keyspace) = self.keyspace(&spec.name) {
             return Err(KeyspaceError::Exists(keyspace.clone()));
         }
+        self.check_drop_heard(&spec.name, &Confirmed::new())?;
         let mut id = self.next_keyspace;
         if canary::is_on(Canary::KeyspaceIdReused) {
             let last = self.keyspaces.iter().map(|keyspace| keyspace.id.0).max();
             id = KeyspaceId(last.unwrap_or(0) + 1);
         }
         let modes = spec.modes.clone();
-        let keyspace = spec.resolve(id, self.layout.members.len())?;
+        let keyspace = spec.clone().resolve(id, self.layout.members.len())?;
         self.check_level_for(&keyspace)?;
-        let count = self.counted_keyspaces() + usize::from(!keyspace.is_volume());
+        // A dropped keyspace counts while it has a notice, so that the notices are bounded, and no drop is refused.
+        let more = if keyspace.is_volume() { 0 } else { 1 + self.unheard_drops() };
+        let count = self.counted_keyspaces() + more;
         Invalid::check_max("keyspace", count, limits::KEYSPACES_MAX, "keyspaces")?;
         let used_up = || Invalid::new("keyspace", "all keyspace ids are used up");
         self.next_keyspace = self.next_keyspace.max(KeyspaceId(id.0.checked_add(1).ok_or_else(used_up)?));
@@ -302,6 +309,7 @@ impl ClusterMap {
         self.note_successor(&keyspace.name);
         self.keyspaces.push(keyspace.clone());
         self.modes = self.modes.updated(id, &modes, self.version);
+        self.note_created(&keyspace, &spec);
         let is_filled = keyspace.conflicts == Conflicts::Cas && self.modes.restoring.contains_key(&id);
         if is_filled && self.level.brings().complete_restores {
             Arc::make_mut(&mut self.modes).restored.insert(id);
@@ -463,6 +471,7 @@ impl ClusterMap {
             self.check_level_for(keyspace)?;
         }
         self.check_access()?;
+        self.check_notices()?;
         self.check_modes()?;
         self.check_changes()
     }

@@ -22,6 +22,7 @@
 //! [`served`] says which partitions serve clients now, `voters.rs` who votes, and `votes.rs` whether a next map can be decided. [`history`] says
 //! what the latest maps have changed. [`histories`] lists the logs of changed keys, and the [`volumes`] that have them.
 //! A dropped keyspace is [`kept`] while its log can restore it, unless an operator wants to [`discard`] both.
+//! [`notices`] say who has not heard of a drop or a revocation, and [`growth`] when a keyspace gets more replicas.
 //!
 //! **Releases.** [`release`] says which protocol and which formats the nodes of a cluster can use, and [`upgrade`] when
 //! all of them are ready for newer ones.
@@ -56,6 +57,7 @@ mod endings;
 mod flow;
 mod format;
 pub mod founding;
+pub mod growth;
 pub mod histories;
 pub mod history;
 mod history_checks;
@@ -70,6 +72,8 @@ pub mod losses;
 pub mod member;
 pub mod modes;
 pub mod new_restore;
+mod notice_steps;
+pub mod notices;
 pub mod partition;
 pub mod placement;
 pub mod preflist;

@@ -1,6 +1,7 @@
 //! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
 //! indexes from level 8 on, their sites from level 10 on, and the schemas of DynamoDB tables from level 12 on.
-//! Level 14 adds their histories, and level 15 their quotas and the complete restores.
+//! Level 14 adds their histories, and level 15 their quotas and the complete restores. Level 16 notes those
+//! whose number of replicas nobody has chosen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,6 +50,16 @@ pub struct Modes {
     /// The `cas` keyspaces that were created for a restore, and that no client could use before it was complete. They have a section too.
     #[serde(skip)]
     pub restored: BTreeSet<KeyspaceId>,
+    /// The keyspaces that grow with the cluster (`src/ring/growth.rs`). They have a section too.
+    #[serde(skip)]
+    pub unchosen: BTreeMap<KeyspaceId, ChosenQuorums>,
+}
+
+/// The quorums that a keyspace keeps when it grows. `None` means a majority of the replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChosenQuorums {
+    pub r: Option<u8>,
+    pub w: Option<u8>,
 }
 
 /// A change of one keyspace's indexes.
@@ -116,8 +127,19 @@ impl Modes {
 
     /// Removes all modes of a keyspace that is dropped, except for its log.
     pub(super) fn forget(&mut self, keyspace: KeyspaceId) {
-        let Modes { feeds, restoring, indexes, sites, tables, histories: _, restores, quotas, restored } =
-            self;
+        let Modes {
+            feeds,
+            restoring,
+            indexes,
+            sites,
+            tables,
+            histories: _,
+            restores,
+            quotas,
+            restored,
+            unchosen,
+        } = self;
+        unchosen.remove(&keyspace);
         quotas.remove(&keyspace);
         restored.remove(&keyspace);
         feeds.remove(&keyspace);
@@ -138,10 +160,17 @@ impl Modes {
         self.tables = decoded;
     }
 
-    /// Refuses to drop a table with deletion protection. One whose restore is not complete has nothing to protect yet.
+    /// Refuses to drop a table with deletion protection, or a keyspace that other sites mirror. A closed keyspace
+    /// has nothing to protect: its restore is not complete, or `site add --erase` has closed it.
     pub fn check_droppable(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
-        let is_protected = self.tables.get(&keyspace.id).is_some_and(|table| table.is_protected);
-        if !is_protected || self.restoring.contains_key(&keyspace.id) {
+        if self.restoring.contains_key(&keyspace.id) {
+            return Ok(());
+        }
+        if let Some(linked) = self.sites.get(&keyspace.id) {
+            let names = linked.values().map(|site| site.name.as_str());
+            return Err(Invalid::new("keyspace", sites::unlink_first(&keyspace.name, names)));
+        }
+        if !self.tables.get(&keyspace.id).is_some_and(|table| table.is_protected) {
             return Ok(());
         }
         let problem =
@@ -235,6 +264,9 @@ impl Modes {
         if !self.restored.is_empty() && !level.brings().complete_restores {
             return Err(Invalid::new("modes", "note a complete restore, which needs a higher level"));
         }
+        if !self.unchosen.is_empty() && !level.brings().growth {
+            return Err(Invalid::new("modes", "note a keyspace that grows, which needs a higher level"));
+        }
         if *self != Modes::default() {
             level.require(Feature::Feeds)?;
         }
@@ -250,6 +282,7 @@ impl Modes {
                 .chain(self.tables.keys())
                 .chain(self.quotas.keys())
                 .chain(&self.restored)
+                .chain(self.unchosen.keys())
                 .all(is_known)
         {
             return Err(Invalid::new("modes", "name an unknown keyspace, or an impossible version"));

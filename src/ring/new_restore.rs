@@ -96,6 +96,7 @@ impl From<KeyspaceError> for RestoreError {
         match error {
             KeyspaceError::Exists(keyspace) => RestoreError::Exists(keyspace.name),
             KeyspaceError::Invalid(invalid) => invalid.into(),
+            KeyspaceError::UnheardDrop(unheard) => unheard.of_reuse().into(),
             other => Invalid::new("target", other.to_string()).into(),
         }
     }
@@ -292,6 +293,7 @@ impl ClusterMap {
             modes: ModesUpdate { restoring: Some(closing_name(self.version)), ..ModesUpdate::default() },
             ..NewKeyspace::with_defaults(name, source.conflicts)
         })?;
+        self.inherit_unchosen(source.id, id);
         Ok(id)
     }
 

@@ -147,6 +147,10 @@ pub struct Brings {
     pub dead_row_ceilings: bool,
     /// Whether the cluster map says which data directories are retired (`src/ring/disks.rs`).
     pub disk_floors: bool,
+    /// Whether the cluster map says who has not heard of a drop or a revocation (`src/ring/notices.rs`).
+    pub notices: bool,
+    /// Whether the cluster map notes the keyspaces that grow with the cluster (`src/ring/growth.rs`).
+    pub growth: bool,
 }
 
 impl ReleaseLevel {
@@ -225,6 +229,8 @@ impl ReleaseLevel {
             history_gaps: level >= 16,
             dead_row_ceilings: level >= 16,
             disk_floors: level >= 16,
+            notices: level >= 16,
+            growth: level >= 16,
         }
     }
 }

@@ -18,8 +18,19 @@ pub fn map(nodes: u64) -> ClusterMap {
     ClusterMap::bootstrap("c", partitions, (1..=nodes).map(member).collect()).expect("valid")
 }
 
-/// The map after a change of the keyspaces.
+/// The map after a change of the keyspaces, as if all members had heard of it at once.
 pub fn changed(map: &ClusterMap, change: KeyspaceChange) -> ClusterMap {
+    heard(proposed(map, change))
+}
+
+/// The same map, as if all members had heard of its changes.
+pub fn heard(mut map: ClusterMap) -> ClusterMap {
+    map.plans.notices.clear();
+    map
+}
+
+/// The map that makes a change of the keyspaces.
+pub fn proposed(map: &ClusterMap, change: KeyspaceChange) -> ClusterMap {
     match Edit::new(change, None).next(map) {
         Ok(Next::Propose(map, _)) => map,
         other => panic!("{other:?}"),

@@ -47,6 +47,10 @@ const AUTOMATION: u8 = 16;
 const QUOTAS: u8 = 17;
 const RESTORED: u8 = 18;
 const DISK_FLOORS: u8 = 19;
+/// The drops and revocations that some members have not heard of.
+const NOTICES: u8 = 21;
+/// The keyspaces that grow with the cluster.
+const UNCHOSEN: u8 = 22;
 /// The logs and streams that may lack their last changes.
 const GAPS: u8 = 24;
 
@@ -68,7 +72,7 @@ impl Sections {
 
 /// Appends the body of a map to `head`.
 pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8>> {
-    let Modes { feeds, restoring, indexes, sites, tables, histories, restores, quotas, restored } =
+    let Modes { feeds, restoring, indexes, sites, tables, histories, restores, quotas, restored, unchosen } =
         &*map.modes;
     let mut sections = Sections([(BASE, postcard::to_stdvec(map)?.into())].into());
     if let Some(change) = &map.plans.change {
@@ -93,6 +97,8 @@ pub(super) fn encode(map: &ClusterMap, head: Vec<u8>) -> postcard::Result<Vec<u8
     sections.put(AUTOMATION, &map.plans.automation)?;
     sections.put(QUOTAS, quotas)?;
     sections.put(RESTORED, restored)?;
+    sections.put(NOTICES, &map.plans.notices)?;
+    sections.put(UNCHOSEN, unchosen)?;
     sections.put(GAPS, &histories.gaps())?;
     sections.put(DISK_FLOORS, &map.plans.floors)?;
     postcard::to_extend(&(map.level, sections.0), head)
@@ -109,6 +115,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
     }
     map.plans.automation = sections.get(AUTOMATION)?;
     map.plans.floors = sections.get(DISK_FLOORS)?;
+    map.plans.notices = sections.get(NOTICES)?;
     let access = Access { signing_keys: sections.get(SIGNING_KEYS)?, ..sections.get(ACCESS)? };
     let mut modes = Modes {
         feeds: sections.get(FEEDS)?,
@@ -120,6 +127,7 @@ pub(super) fn decode(body: &[u8]) -> postcard::Result<(ClusterMap, &[u8])> {
         restores: sections.get(RESTORES)?,
         quotas: sections.get(QUOTAS)?,
         restored: sections.get(RESTORED)?,
+        unchosen: sections.get(UNCHOSEN)?,
     };
     let mut fates: BTreeMap<LogId, Fate> = sections.get(FATES)?;
     for (id, log) in &mut modes.histories.logs {

@@ -62,6 +62,19 @@ pub fn check_policy(name: &str, conflicts: Conflicts) -> Result<(), Invalid> {
     }
 }
 
+/// Why a keyspace with these other sites may not be dropped or replaced, and what the operator can do. Each site
+/// would still accept writes, but they would no longer be copied to the others.
+pub fn unlink_first<'a>(keyspace: &str, sites: impl Iterator<Item = &'a str>) -> String {
+    let (names, commands): (Vec<_>, Vec<_>) = sites
+        .map(|site| (format!("site {site:?}"), format!("`quoral site remove {site} --keyspace {keyspace}`")))
+        .unzip();
+    format!(
+        "{keyspace:?} is mirrored with {}, and this command would end that. To end it, first run {}",
+        names.join(" and "),
+        commands.join(" and ")
+    )
+}
+
 /// The rules for the sites of one keyspace, which has at least one.
 pub fn check(keyspace: &Keyspace, has_feed: bool, sites: &Sites) -> Result<(), Invalid> {
     check_policy(&keyspace.name, keyspace.conflicts)?;

@@ -102,7 +102,7 @@ impl ClusterMap {
             self.level < level && level <= ReleaseLevel::NEWEST,
             "this node could not read the map itself"
         );
-        Ok(ClusterMap { level, ..self.next_version()? })
+        Ok(self.next_version()?.at_level(level))
     }
 }
 

@@ -8,7 +8,9 @@ use std::fmt;
 
 use crate::ring::access::{Access, Right, SigningKey, Token, TokenHash, check_user_name};
 use crate::ring::layout::ClusterMap;
+use crate::ring::notices::Subject;
 use crate::types::error::Invalid;
+use crate::types::hash;
 use crate::types::ids::TokenId;
 use crate::types::policy::check_long_name;
 
@@ -92,10 +94,23 @@ fn resolved(map: &ClusterMap, rights: &[Right<String>]) -> Result<BTreeSet<Right
 }
 
 impl UserEdit {
+    /// The subject of this change's notice, if it takes something away.
+    pub fn revocation(&self) -> Option<Subject> {
+        match self.change {
+            UserChange::Remove | UserChange::Revoke(_) | UserChange::RevokeToken(_) => {
+                Some(Subject::Revocation(hash::of(format!("{} {}", self.name, self.change).as_bytes())))
+            }
+            UserChange::Add(_) | UserChange::Grant(_) | UserChange::AddToken => None,
+        }
+    }
+
     /// The users after the change. They are those of `map` if it has the change already.
     pub fn applied(&self, map: &ClusterMap, is_in_doubt: bool) -> Result<Access, UserError> {
         let name = &self.name;
         check_user_name(name)?;
+        // A repeat of a revocation that still waits for members gets the same answer.
+        let is_repeat = self.revocation().is_some_and(|subject| map.plans.notices.contains_key(&subject));
+        let may_be_made = is_in_doubt || is_repeat;
         let mut access = (*map.access).clone();
         if self.token.as_ref().is_some_and(|(hash, _)| access.tokens.contains_key(hash)) {
             return Ok(access);
@@ -109,7 +124,7 @@ impl UserEdit {
                     return Err(UserError::Exists(name.clone()));
                 }
             }
-            (UserChange::Remove, None) if is_in_doubt => {}
+            (UserChange::Remove, None) if may_be_made => {}
             (_, None) => return Err(UserError::UnknownUser(name.clone())),
             (UserChange::Remove, Some(_)) => {
                 access.users.remove(name);
@@ -118,7 +133,7 @@ impl UserEdit {
             (UserChange::Grant(rights), Some(has)) => has.extend(resolved(map, rights)?),
             (UserChange::Revoke(rights), Some(has)) => {
                 let revoked = resolved(map, rights)?;
-                if !revoked.is_subset(has) && !is_in_doubt {
+                if !revoked.is_subset(has) && !may_be_made {
                     let (lacks, has) = (named_rights(map, &(&revoked - has)), named_rights(map, has));
                     let problem =
                         format!("user {name:?} was not granted {}, and has {}", listed(&lacks), listed(&has));
@@ -129,7 +144,7 @@ impl UserEdit {
             (UserChange::AddToken, Some(_)) => {}
             (UserChange::RevokeToken(id), Some(_)) => {
                 access.tokens.retain(|_, token| (token.id, &token.user) != (*id, name));
-                if access.tokens.len() == map.access.tokens.len() && !is_in_doubt {
+                if access.tokens.len() == map.access.tokens.len() && !may_be_made {
                     return Err(UserError::UnknownToken(*id));
                 }
             }

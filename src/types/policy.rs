@@ -142,7 +142,7 @@ pub struct Keyspace {
     pub name: String,
     /// What happens to concurrent writes. This policy never changes during the life of the keyspace.
     pub conflicts: Conflicts,
-    /// The number of replicas of each key. This number never changes during the life of the keyspace.
+    /// The number of replicas of each key. Only a change of the ring gives it another one.
     pub n: u8,
     /// How many replicas must answer a get, unless the request says otherwise.
     pub r: u8,

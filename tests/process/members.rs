@@ -202,12 +202,10 @@ fn one_node_grows_to_three_with_three_replicas() {
         wait_until_staged(&first, name);
         cluster.nodes.push(node);
     }
+    let plan = json(&first, &["cluster", "plan"]);
+    assert_eq!(plan["staged"][2]["detail"], "3, r = 2, w = 2", "{plan}");
     commit(&first);
     cluster.wait_ready();
-    let all = cluster.all_clients();
-    let (output, _) = cli(&all, &["cluster", "replicas", "default", "3"]);
-    assert!(output.status.success(), "{}", said(&output));
-    commit(&all);
     cluster.nodes[0].kill();
     for number in 0..20 {
         let found = json(&cluster.clients(&[1, 2]), &["get", &format!("key-{number}")]);

@@ -87,6 +87,25 @@ fn key() -> Value {
 }
 
 #[test]
+fn a_table_is_not_deleted_or_created_again_while_two_owners_may_serve_it() {
+    apart!();
+    let weather = Weather { latency_min: 5, latency_max: 10, random_order: false, tick_ms: 2 };
+    let cluster = &mut Cluster::new(Setup { serves_dynamodb: true, ..Setup::plain(1, &[0; 5], weather) });
+    cluster.until_ready(10_000);
+    create_table(cluster);
+    cluster.cut_off(3);
+    cluster.cut_off(4);
+    for (operation, body, expected) in [
+        ("DeleteTable", json!({}), 500),
+        ("DeleteTable", json!({}), 500),
+        ("CreateTable", table_definition(), 503),
+    ] {
+        let (status, body) = call(cluster, 0, operation, body);
+        assert!(status == expected && body.to_string().contains("waits for n4, n5"), "{operation}: {body}");
+    }
+}
+
+#[test]
 fn a_node_that_knows_a_new_table_has_its_index_complete() {
     apart!();
     let cluster = &mut with_table();

@@ -170,6 +170,36 @@ fn a_change_of_a_dropped_keyspace_never_affects_its_successor() {
     assert_eq!((k.id.0, k.r), (new.id, 2));
 }
 
+/// Two of five nodes are cut off, and have two replicas of some keys. They would acknowledge puts that are
+/// meant for a new keyspace with the same name.
+#[test]
+fn a_drop_waits_for_owners_that_could_serve_without_it() {
+    apart!();
+    let mut cluster = calm(7, 5);
+    cut(&cluster, &[0, 1, 2], &[3, 4]);
+    cluster.client("cut", async {
+        for node in ["n1", "n2"] {
+            let dropped = drop_it(node.into(), "carts").await.expect_err("it waits");
+            assert_eq!(dropped.code(), Code::DeadlineExceeded, "{dropped:?}");
+            assert!(dropped.message().contains("waits for n4, n5,"), "{dropped:?}");
+        }
+        let created = create("n3".into(), "carts", 2).await.expect_err("the name is not free");
+        assert_eq!(created.code(), Code::Unavailable, "{created:?}");
+        create("n3".into(), "other", 2).await.expect("other names are free");
+    });
+    cluster.run_clients();
+    cluster.heal();
+    let until = cluster.now_ms() + 20_000;
+    while !one_map(&mut cluster).plans.notices.is_empty() {
+        assert!(cluster.now_ms() < until, "the notice does not end");
+        run(&mut cluster, 200);
+    }
+    cluster.client("healed", async {
+        create("n4".into(), "carts", 2).await.expect("the name is free");
+    });
+    cluster.run_clients();
+}
+
 fn records_of(cluster: &Cluster, host: usize, keyspace: KeyspaceId) -> usize {
     let mut count = 0;
     let all = (Bound::Unbounded, Bound::Unbounded);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quoral::proto::cluster_client::ClusterClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::users_client::UsersClient;
 use quoral::proto::{self, get_request, put_request, session_request, session_response};
@@ -107,6 +108,13 @@ impl Session {
     }
 }
 
+/// The lines in which `status` names the nodes that still accept a revoked token.
+async fn revocation_notes() -> Vec<String> {
+    let status = ClusterClient::new(channel("n2")).status(by(ROOT, proto::StatusRequest {})).await;
+    let notes = status.expect("an answer").into_inner().security_notes;
+    notes.into_iter().filter(|note| note.contains("revoked")).collect()
+}
+
 async fn work_and_revoke() {
     for node in ["n1", "n2", "n3"] {
         assert_eq!([put(node, SHOP, "eu/1").await, get(node, "eu/1").await], [Code::Ok; 2]);
@@ -129,12 +137,19 @@ async fn work_and_revoke() {
     assert_eq!([cut_off.put("eu/cut-off").await, get("n3", "eu/cut-off").await], [Code::Ok; 2]);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(cut_off.put("us/cut-off").await, Code::Unavailable, "n3 can't rule out a new right");
+    assert!(matches!(&revocation_notes().await[..], [note] if note.contains("accepted by n3.")));
 
     turmoil::repair("n3", "n1");
     turmoil::repair("n3", "n2");
     cut_off.assert_ends(Duration::from_secs(10)).await;
     assert_eq!(put("n3", SHOP, "eu/healed").await, Code::Unauthenticated);
     assert_eq!(put("n3", ROOT, "us/root").await, Code::Ok);
+    let noticed = async {
+        while !revocation_notes().await.is_empty() {
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    timeout(Duration::from_secs(10), noticed).await.expect("`status` stops naming n3");
 }
 
 #[test]

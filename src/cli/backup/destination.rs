@@ -227,6 +227,10 @@ impl Destination {
                         count(n.into(), "node", "nodes")
                     ));
                 }
+                // The cluster's size has set the number, so nobody has chosen it, and the keyspace may grow.
+                let unless_majority = |count: u32| if count == n / 2 + 1 { 0 } else { count };
+                let grows = n < before && n < 3;
+                let (n, r, w) = if grows { (0, unless_majority(r), unless_majority(w)) } else { (n, r, w) };
                 let restoring = self.restoring.clone();
                 cluster
                     .create(&CreateKeyspaceRequest {

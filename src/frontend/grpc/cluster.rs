@@ -77,7 +77,8 @@ impl<H: ClusterHandler> ClusterService<H> {
         let node = &self.node;
         let (silent, observed, automatic) =
             tokio::join!(node.silent_newcomers(by, map), node.observed(by, map), node.automatic(by));
-        proto::PlanResponse { automatic, ..plan::response(map, &observed, &silent) }
+        let map = map.with_growth(&observed.working, &observed.disks);
+        proto::PlanResponse { automatic, ..plan::response(&map, &observed, &silent) }
     }
 
     /// The answer to `Status` for a caller without the right `monitor`.

@@ -99,6 +99,7 @@ pub fn response(map: &ClusterMap, observed: &Observed, silent: &BTreeSet<NodeId>
     let mut warnings: Vec<String> = silent.map(silent_warning).collect();
     warnings.extend(next.as_ref().and_then(|next| map.zone_warning(next)));
     warnings.extend(next.as_ref().and_then(ClusterMap::partition_warning));
+    warnings.extend(next.as_ref().and_then(ClusterMap::shrink_warning));
     warnings.extend(next.as_ref().into_iter().flat_map(ClusterMap::quorum_warnings));
     let leaving = next.iter().flat_map(|next| &next.plans.change).flat_map(|change| change.leaving.keys());
     warnings.extend(leaving.clone().filter_map(|node| only_copies_warning(map, &observed.hints, *node)));

@@ -4,8 +4,9 @@
 //! takes such a refusal for final, and asks no other node. So the node first compares its map with those of a majority. If it can't, or
 //! if its map was old, the client gets an error after which it tries again. Requests that succeed pay nothing for this.
 //!
-//! Caveat: a node that is cut off still serves a keyspace that was dropped, as far as the quorum of the request allows. It also
-//! accepts a change that its map has already, so that applications can start in a partition.
+//! A drop itself waits for the nodes that could still serve its keyspace (`src/ring/notices.rs`).
+//!
+//! Caveat: a node that is cut off accepts a change that its map has already, so that applications can start in a partition.
 
 use std::sync::Arc;
 use std::time::Duration;

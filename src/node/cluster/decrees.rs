@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::maps::Maps;
+use crate::api::Observed;
 use crate::machine::Machine;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::links::Links;
@@ -259,17 +260,20 @@ impl Maps {
         self.change(links, |map, _| Ok(map.with_address(self.me, address)?)).await
     }
 
-    /// Makes a change that an operator wants for the nodes of the cluster. Returns the map with the change.
+    /// Makes a change that an operator wants for the nodes of the cluster. Returns the map with the change. If the
+    /// state of the nodes was `observed`, a commit lets keyspaces grow too (`src/ring/growth.rs`).
     pub async fn edit_cluster(
         self: &Arc<Maps>,
         links: &Arc<Links>,
         edit: &ClusterEdit,
         if_version: Option<MapVersion>,
+        observed: Option<&Observed>,
     ) -> Result<Arc<ClusterMap>, EditFailure> {
         for _ in 0..ATTEMPTS {
             let current = self.current();
-            let next = match edit {
-                ClusterEdit::Abort => self.with_former(&current).edited(edit, if_version),
+            let next = match (edit, observed) {
+                (ClusterEdit::Abort, _) => self.with_former(&current).edited(edit, if_version),
+                (_, Some(seen)) => current.with_growth(&seen.working, &seen.disks).edited(edit, if_version),
                 _ => current.edited(edit, if_version),
             };
             let Some(next) = next.map_err(EditFailure::Refused)? else { return Ok(current) };
@@ -318,7 +322,7 @@ impl Maps {
             Effect::Decided(ref map) => {
                 assert_eq!(*map, value, "this node would adopt a map that was not decided");
                 self.adopt(next).await.map_err(decided_but)?;
-                self.tell_all(links, current, value).await;
+                self.tell_all(links, current).await;
                 Ok(ProposalOutcome::Ours)
             }
             Effect::Lost(ref other) | Effect::Overtaken(ref other) => {
@@ -417,21 +421,31 @@ impl Maps {
         });
     }
 
-    /// Sends a decided map to all other nodes, also to those that were members only `before`: they must learn that they
-    /// have left. Waits until they have stored it, but only for a short time. Returns those that have not confirmed it.
-    pub async fn tell_all(&self, links: &Arc<Links>, before: &ClusterMap, map: Bytes) -> BTreeSet<NodeId> {
-        let mut calls = tokio::task::JoinSet::new();
+    /// Sends the current map to all other nodes, also to those that were members only `before`: they must learn that they
+    /// have left. Returns those that have not confirmed it.
+    pub async fn tell_all(&self, links: &Arc<Links>, before: &ClusterMap) -> BTreeSet<NodeId> {
         let now = self.current();
         let members = before.layout.members.iter().chain(&now.layout.members).map(|member| member.id);
-        let mut behind: BTreeSet<NodeId> = members.filter(|node| *node != self.me).collect();
+        self.tell(links, members.filter(|node| *node != self.me).collect()).await
+    }
+
+    /// Sends the current map to these nodes. Waits until they have stored it, but only for a short time. Returns
+    /// those that have not confirmed it.
+    pub async fn tell(&self, links: &Arc<Links>, mut behind: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut calls = tokio::task::JoinSet::new();
+        let map = self.current();
+        let encoded = Bytes::from(map.encode());
         for to in behind.clone() {
             let links = links.clone();
-            let decree = Decree::Learn { map: map.clone() };
+            let decree = Decree::Learn { map: encoded.clone() };
             calls.spawn(async move { call(&links, to, decree, LEARN_TIMEOUT).await.map(|_| to) });
         }
         while let Some(ended) = calls.join_next().await {
-            if let Ok(Some(confirmed)) = ended {
-                behind.remove(&confirmed);
+            if let Ok(Some(node)) = ended {
+                behind.remove(&node);
+                let mut confirmed = self.confirmed.lock();
+                let known = confirmed.entry(node).or_insert(map.version);
+                *known = map.version.max(*known);
             }
         }
         behind

@@ -47,7 +47,7 @@ impl Maps {
         new_at: Option<ReleaseLevel>,
     ) {
         let mut next = match current.founded(self.env.random()) {
-            Ok(next) if let Some(level) = new_at => ClusterMap { level, ..next }.refusing_exposed_nodes(),
+            Ok(next) if let Some(level) = new_at => next.at_level(level).refusing_exposed_nodes(),
             Ok(next) => next,
             Err(invalid) => return tracing::warn!(%invalid, "the cluster can't get a founding id"),
         };

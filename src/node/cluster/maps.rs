@@ -28,6 +28,7 @@ use crate::ring::decree::Acceptor;
 use crate::ring::disks::Rank;
 use crate::ring::history::History;
 use crate::ring::layout::ClusterMap;
+use crate::ring::notices::Confirmed;
 use crate::ring::release::ReleaseLevel;
 use crate::rpc::link;
 use crate::rpc::messages::maps::pull_map;
@@ -93,6 +94,8 @@ pub struct Maps {
     pub(crate) rank: watch::Sender<Option<Rank>>,
     /// What the latest maps have changed.
     history: Mutex<History>,
+    /// The maps that other nodes have stored when this one sent them.
+    pub(super) confirmed: Mutex<Confirmed>,
 }
 
 /// A change of the ring takes many versions of the map. The log has its beginning and its end, and the steps only at `debug`.
@@ -124,7 +127,27 @@ impl Maps {
         let stale = tokio::sync::Notify::default();
         let acceptor = tokio::sync::Mutex::default();
         let history = Mutex::default();
-        Arc::new(Maps { me, env, committer, current: map, adopting, stale, acceptor, refill, rank, history })
+        let confirmed = Mutex::default();
+        Arc::new(Maps {
+            me,
+            env,
+            committer,
+            current: map,
+            adopting,
+            stale,
+            acceptor,
+            refill,
+            rank,
+            history,
+            confirmed,
+        })
+    }
+
+    /// The newest map that each node is known to have stored, this node too.
+    pub fn confirmed_maps(&self) -> Confirmed {
+        let mut confirmed = self.confirmed.lock().clone();
+        confirmed.insert(self.me, self.current().version);
+        confirmed
     }
 
     /// The current map.

@@ -187,7 +187,7 @@ impl History {
             Ok(())
         };
         join_all(members.iter().copied().map(check)).await.into_iter().collect::<Result<(), _>>()?;
-        if let Some(behind) = maps.tell_all(links, map, map.encode().into()).await.first() {
+        if let Some(behind) = maps.tell_all(links, map).await.first() {
             return Err(silent(*behind));
         }
         let fenced = self.consensus.fence().await;

@@ -35,7 +35,7 @@ impl History {
             let map = maps.current();
             if maps.leads(links) && self.coordinator.admission.check_serving().is_ok() {
                 // A replica that does not know of the drop could take a write after the drain has asked it.
-                maps.tell_all(links, &map, map.encode().into()).await;
+                maps.tell_all(links, &map).await;
                 for ids in awaiting(&map).chunks(LOGS_AT_ONCE) {
                     let drains = Vec::from_iter(ids.iter().map(|id| Box::pin(self.drain_last(*id))));
                     if let Some(failure) = join_all(drains).await.into_iter().find_map(Result::err)

@@ -65,7 +65,7 @@ use crate::node::service::peers::{Peers, answer_ahead};
 use crate::node::service::standing::OwnStanding;
 use crate::node::service::users::keep_lock;
 use crate::node::service::workers::OwnWorkers;
-use crate::node::service::{absences, automatic};
+use crate::node::service::{absences, automatic, growth, notices};
 use crate::node::store::interval::sync_at_intervals;
 use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
@@ -373,6 +373,8 @@ impl Node {
             catch_up(core.maps.clone(), core.links.clone(), node.admission.subscribe()),
         );
         node.tasks.spawn("lock", keep_lock(node.service.clone(), node.admission.subscribe()));
+        node.tasks.spawn("notices", notices::run(node.service.clone(), node.admission.subscribe()));
+        node.tasks.spawn("growth", growth::run(node.service.clone(), node.admission.subscribe()));
         if let Some(parts) = automatic::AutopilotParts::of(&node.service, &config.cluster) {
             node.tasks.spawn("automatic", parts.run(node.admission.subscribe()));
         }

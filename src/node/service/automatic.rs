@@ -51,6 +51,13 @@ trait Observer: Send + Sync {
 
     /// Asks all members.
     fn facts<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Facts>;
+
+    /// Edits the map. A commit asks the members whether keyspaces can grow with it.
+    fn edit<'a>(
+        &'a self,
+        edit: &'a ClusterEdit,
+        if_version: Option<MapVersion>,
+    ) -> BoxFuture<'a, Result<Arc<ClusterMap>, EditFailure>>;
 }
 
 impl Observer for NodeService {
@@ -60,6 +67,14 @@ impl Observer for NodeService {
 
     fn facts<'a>(&'a self, map: &'a ClusterMap) -> BoxFuture<'a, Facts> {
         Box::pin(self.gather_facts(map))
+    }
+
+    fn edit<'a>(
+        &'a self,
+        edit: &'a ClusterEdit,
+        if_version: Option<MapVersion>,
+    ) -> BoxFuture<'a, Result<Arc<ClusterMap>, EditFailure>> {
+        Box::pin(self.edit_nodes(edit, if_version))
     }
 }
 
@@ -213,7 +228,7 @@ impl AutopilotParts {
 
     async fn propose(&self, map: &ClusterMap, edit: &ClusterEdit, if_version: Option<MapVersion>) -> Outcome {
         let what = describe_edit(map, edit);
-        match self.maps.edit_cluster(&self.links, edit, if_version).await {
+        match self.observer.edit(edit, if_version).await {
             Ok(edited) if edited.version == map.version => Outcome::Made,
             Ok(_) => {
                 tracing::info!(edit = what, "the nodes have changed the cluster map by themselves");

@@ -8,7 +8,8 @@
 //! - [`operators`] answers the requests of operators, for example for `quoral status`, and changes
 //!   keyspaces.
 //! - [`automatic`] commits the joins and leaves that nodes have asked for, and replaces a dead node. [`absences`] watches for one.
-//! - [`users`] changes users and their rights.
+//! - [`growth`] gives keyspaces more replicas when the cluster has grown.
+//! - [`users`] changes users and their rights. [`notices`] makes sure that members hear of revocations and drops.
 //! - [`repair`] repairs the whole cluster for an operator. It asks each node to do its part.
 //! - [`standing`] finds out how well the replicas agree, and which problems the nodes have.
 //! - [`workers`] says what the background jobs do, and why they wait.
@@ -48,9 +49,11 @@ pub mod cas;
 mod changes;
 pub mod clients;
 pub mod feed;
+pub mod growth;
 mod history;
 mod history_names;
 mod index;
+pub mod notices;
 mod observations;
 mod offers;
 pub mod operators;

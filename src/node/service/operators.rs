@@ -265,10 +265,12 @@ impl ClusterHandler for NodeService {
             let named = |(id, size)| Some((map.keyspace_by_id(id)?.name.clone(), size));
             let sizes = standing.sizes(&map).into_iter().filter_map(named).collect();
             let now = self.coordinator.clock.wall();
-            let security_notes = posture::notes(&standing.postures(&map), now);
+            let mut security_notes = posture::notes(&standing.postures(&map), now);
+            security_notes.extend(map.revocation_note());
             let mut shape_notes = standing.link_notes(&map, &hints);
             shape_notes.extend(map.voter_warning());
             shape_notes.extend(map.partition_warning());
+            shape_notes.extend(map.drop_notes());
             let lost = last_contact::of(&self.coordinator.committer, self.down(&map)).await;
             let mut view = |member: &Member| {
                 let mut view = self.node_view(&map, member);
@@ -447,8 +449,12 @@ impl ClusterHandler for NodeService {
         let NewKeyspaceRequest { name, conflicts, n, r, w, sloppy, ttl_ms, modes } = request;
         let change = KeyspaceChange::Create(NewKeyspace { name, conflicts, n, r, w, sloppy, ttl_ms, modes });
         let (name, detail) = describe_keyspace_change(&change);
-        audited(by.begin(Some(name), detail), async move {
+        let name = name.to_owned();
+        audited(by.begin(Some(&name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(CreateKeyspaceError::Failed)?;
+            self.spread_drop(&name)
+                .await
+                .map_err(|unheard| CreateKeyspaceError::Failed(unheard.of_reuse()))?;
             let edit = Edit::new(change, None);
             let made = self.maps.change_keyspaces(&self.coordinator.links, edit).await;
             made.map_err(|error| match error {
@@ -457,6 +463,9 @@ impl ClusterHandler for NodeService {
                 }
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
                     CreateKeyspaceError::Invalid(invalid)
+                }
+                ChangeError::Refused(KeyspaceError::UnheardDrop(unheard)) => {
+                    CreateKeyspaceError::Failed(unheard.of_reuse())
                 }
                 ChangeError::Refused(_) => CreateKeyspaceError::Failed(decided_but(Cause::TooFewAcks)),
                 ChangeError::Failed(failure) => CreateKeyspaceError::Failed(failure),
@@ -473,6 +482,8 @@ impl ClusterHandler for NodeService {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
+            // A repeat of a drop that still waits gets the same answer, and not that the keyspace is gone.
+            self.await_drop(&change).await?;
             let mut edit = Edit::new(change.clone(), if_version);
             let links = &self.coordinator.links;
             let by_own_map = edit.next(&self.maps.current());
@@ -490,9 +501,15 @@ impl ClusterHandler for NodeService {
             let edit = edit.at(self.coordinator.clock.wall_range().latest);
             let changed = self.maps.change_keyspaces(links, edit).await;
             self.await_last_drain(&change).await;
+            if changed.is_ok() {
+                self.await_drop(&change).await?;
+            }
             changed.map_err(|error| match error {
                 ChangeError::Refused(KeyspaceError::Invalid(invalid)) => {
                     ChangeKeyspaceError::Invalid(invalid)
+                }
+                ChangeError::Refused(KeyspaceError::UnheardDrop(unheard)) => {
+                    ChangeKeyspaceError::Failed(unheard.of_reuse())
                 }
                 ChangeError::Refused(KeyspaceError::Index(error)) => error.into(),
                 ChangeError::Refused(KeyspaceError::Unknown(name)) => ChangeKeyspaceError::Unknown(name),
@@ -517,7 +534,7 @@ impl ClusterHandler for NodeService {
             if let ClusterEdit::Commit(_) = edit {
                 self.check_room(sees, if_version).await.map_err(ChangeNodesError::Refused)?;
             }
-            let edited = self.maps.edit_cluster(&self.coordinator.links, &edit, if_version).await;
+            let edited = self.edit_nodes(&edit, if_version).await;
             edited.map_err(|failure| match failure {
                 EditFailure::Refused(error @ EditError::Moved { wanted, .. }) => {
                     let changes = self.maps.changes_since(wanted);

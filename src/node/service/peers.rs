@@ -440,7 +440,7 @@ impl PeerHandler for Peers {
             // An operator can plan with the new node before the edit of the map returns, so the size of its disk is stored first.
             // Another joining node may remove that entry meanwhile, so it is stored again after the edit.
             self.standing.disk.note_newcomer(&map, id, disk);
-            match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(change), None).await {
+            match self.maps.edit_cluster(&self.replica.links, &ClusterEdit::Stage(change), None, None).await {
                 Ok(map) => {
                     if detail.is_some() {
                         self.maps.env.audit.by_node("change nodes", detail);

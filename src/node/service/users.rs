@@ -36,8 +36,7 @@ impl NodeService {
         let members = member_levels(self.coordinator.me, &self.coordinator.links, map);
         match Upgrade::default().judge(self.coordinator.clock.mono(), Duration::ZERO, map.level, &members) {
             Outlook::RisesIn(level, _) if level.brings().access => {
-                Ok(ClusterMap { level: level.min(ReleaseLevel::NEWEST), ..map.clone() }
-                    .with_access(access)?)
+                Ok(map.clone().at_level(level.min(ReleaseLevel::NEWEST)).with_access(access)?)
             }
             _ => {
                 let is_ready = |level: Option<ReleaseLevel>| level.is_some_and(|level| level.brings().access);
@@ -78,7 +77,13 @@ impl NodeService {
         entry.finish(&result);
         result?;
         let map = self.maps.current();
-        let behind = self.maps.tell_all(&self.coordinator.links, &map, map.encode().into()).await;
+        let behind = match edit.revocation() {
+            Some(subject) if map.level.brings().notices => {
+                self.spread(&subject).await;
+                self.maps.current().awaited(&subject, &self.maps.confirmed_maps())
+            }
+            Some(_) | None => self.maps.tell_all(&self.coordinator.links, &map).await,
+        };
         Ok(UserChanged { map, token: secret, behind })
     }
 
@@ -93,7 +98,14 @@ impl NodeService {
         }
         let next = |map: &ClusterMap, is_in_doubt| {
             let access = edit.applied(map, is_in_doubt)?;
-            Ok((access != *map.access).then(|| self.with_access(map, access)).transpose()?)
+            if access == *map.access {
+                return Ok(None);
+            }
+            let mut next = self.with_access(map, access)?;
+            if let Some(subject) = edit.revocation() {
+                next.add_revocation_notice(subject);
+            }
+            Ok(Some(next))
         };
         self.maps.change(links, next).await
     }

@@ -49,6 +49,9 @@ fn check(map: &ClusterMap, dead: NodeId, along: &[StagedChange], facts: &Facts) 
     let staged =
         staged.edited(&ClusterEdit::Request(leave_of(dead)), None).map_err(refused)?.unwrap_or(staged);
     let next = staged.preview().map_err(refused)?;
+    if let Some(why) = next.shrink_warning() {
+        return Err(Wait::warning(format!("without {}, {why}", map.name_of(dead))));
+    }
     if let Some(wait) = unsettled_change(&staged, &next, facts, Some(dead)) {
         return Err(wait);
     }

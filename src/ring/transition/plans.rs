@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::quorum::Quorum;
 use crate::ring::member::Member;
+use crate::ring::notices::Notices;
 use crate::ring::rank::Rank;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::Keyspace;
@@ -170,6 +171,9 @@ pub struct Plans {
     /// The least rank with which a data directory of each node may serve. It is encoded apart too.
     #[serde(skip)]
     pub floors: BTreeMap<NodeId, Rank>,
+    /// The drops and revocations that some members have not heard of. They have a section too.
+    #[serde(skip)]
+    pub notices: Notices,
 }
 
 impl Plans {

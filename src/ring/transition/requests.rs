@@ -22,8 +22,11 @@ impl ClusterMap {
         let Some(leaver) = request.leaver() else { return Ok(()) };
         let stay =
             self.known_nodes().filter(|node| node.id != leaver && !self.plans.lets_go(node.id)).count();
-        // The internal keyspaces shrink with the cluster.
-        let mut of_users = self.keyspaces.iter().filter(|keyspace| !keyspace.is_internal());
+        // Internal and unchosen keyspaces shrink with the cluster, as long as one node stays.
+        let shrinks = |keyspace: &Keyspace| {
+            keyspace.is_internal() || (stay > 0 && self.modes.unchosen.contains_key(&keyspace.id))
+        };
+        let mut of_users = self.keyspaces.iter().filter(|keyspace| !shrinks(keyspace));
         if let Some(Keyspace { name, n, .. }) = of_users.find(|keyspace| stay < usize::from(keyspace.n)) {
             let problem = format!(
                 "{stay} would stay, but keyspace {name:?} has {n} replicas: add a node first, or change that with \

@@ -9,6 +9,7 @@
 //! The caller must make sure that all members can read maps with plans (see `src/ring/format.rs`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::assignment::Assignment;
@@ -317,6 +318,11 @@ impl ClusterMap {
         let mut change = Change { id, ..Change::default() };
         let mut heirs = BTreeMap::new();
         for staged in std::mem::take(&mut next.plans.staged) {
+            if let StagedChange::Replicas(keyspace, _) = &staged
+                && !self.plans.is_request(&staged)
+            {
+                Arc::make_mut(&mut next.modes).unchosen.remove(keyspace);
+            }
             match staged {
                 StagedChange::Add(member) => {
                     change.added.insert(member.id);
@@ -346,6 +352,7 @@ impl ClusterMap {
         for newcomer in &change.added {
             next.raise_floor(*newcomer, Rank { joined: next.version, ..Rank::LEAST });
         }
+        next.shrink_unchosen(&mut change);
         next.resize_ledger(&mut change);
         next.resize_volumes(&mut change);
         next.separate(&change.quorums);
@@ -354,19 +361,23 @@ impl ClusterMap {
         Ok(next)
     }
 
-    /// Gives each keyspace that gets another number of replicas a table of its own.
+    /// Splits the tables, so that all keyspaces of a table get the same new number of replicas, or none. They
+    /// share one because hundreds of keyspaces may grow at once, and each table makes the map larger.
     fn separate(&mut self, quorums: &BTreeMap<KeyspaceId, Quorum>) {
         let Owners::Tables(tables) = &mut self.layout.owners else { return };
-        for keyspace in quorums.keys() {
-            let shared = tables
-                .iter_mut()
-                .find(|table| table.keyspaces.len() > 1 && table.keyspaces.contains_key(keyspace));
-            let own = shared.and_then(|table| {
-                let created = table.keyspaces.remove(keyspace)?;
-                Some(Table { keyspaces: [(*keyspace, created)].into(), partitions: table.partitions.clone() })
-            });
-            tables.extend(own);
+        let mut split_off = Vec::new();
+        for table in &mut *tables {
+            let mut by_number: BTreeMap<Option<u8>, BTreeMap<KeyspaceId, MapVersion>> = BTreeMap::new();
+            for (keyspace, created) in &table.keyspaces {
+                let number = quorums.get(keyspace).map(|quorum| quorum.n);
+                by_number.entry(number).or_default().insert(*keyspace, *created);
+            }
+            let mut groups = by_number.into_values();
+            table.keyspaces = groups.next().unwrap_or_default();
+            split_off
+                .extend(groups.map(|keyspaces| Table { keyspaces, partitions: table.partitions.clone() }));
         }
+        tables.extend(split_off);
     }
 
     /// Chooses the next owners of all partitions, and lets them begin to copy. `heirs` take over what other members

@@ -112,7 +112,7 @@ impl ClusterMap {
 
     /// What the partitions of this table must give up, if the change was aborted that brought it.
     fn surplus(&self, change: &Change, table: &Table) -> Option<Surplus> {
-        // A keyspace that gets another number of replicas has a table of its own.
+        // All keyspaces of a table get the same number of replicas.
         let id = table.keyspaces.keys().next().filter(|_| change.is_aborted)?;
         let (before, now) = (self.keyspace_by_id(*id)?.n, change.quorums.get(id)?.n);
         (now > before).then_some(Surplus { now: now.into(), before: before.into() })

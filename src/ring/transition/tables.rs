@@ -7,7 +7,7 @@
 //! Why tables: the map must say since when a node owns a partition without a break (see [`Assignment`]). With one
 //! list for all keyspaces this is impossible. Suppose that a node is the third owner in a list, and a keyspace goes
 //! from three replicas to two and back to three. The node was always in the list, but its copy of that keyspace is
-//! outdated. With tables the keyspace has a list of its own as soon as its `n` changes.
+//! outdated. With tables the keyspace leaves the list of the others as soon as its `n` changes.
 //!
 //! Invariants:
 //! 1. Each keyspace is in exactly one table, and no table is without keyspaces.

@@ -432,3 +432,6 @@ fn operators_name_nodes_by_name_id_or_the_beginning_of_an_id() {
         moves[&NodeId(0xab00_0000_0000_0000)].gains
     );
 }
+
+#[path = "growth_tests.rs"]
+mod growth;

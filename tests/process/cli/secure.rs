@@ -245,7 +245,7 @@ fn users_get_and_lose_rights_and_tokens() {
     rustix::process::kill_process(super::dev::pid(n3), Signal::KILL).expect("it runs");
     let removed = terminal.run(&format!("{KEY} user remove shop --timeout 60s"));
     assert!(
-        code(&removed) == 0 && stderr(&removed).contains("not confirmed the change: n3."),
+        code(&removed) == 6 && stderr(&removed).contains("not confirmed the change: n3."),
         "{}",
         stderr(&removed)
     );

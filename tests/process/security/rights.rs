@@ -203,8 +203,12 @@ async fn a_stream_ends_when_its_token_is_revoked_or_expires() {
     assert_refused(&end.expect("an error"), Code::Unauthenticated, &["\"shop\" has expired"]);
 
     secured.cluster.nodes[2].kill();
-    let revoked = secured.try_admin(&format!("user token revoke shop {}", &token[4..12]));
-    assert!(revoked.status.success() && said(&revoked).contains("n3"), "{}", said(&revoked));
+    // The repeat must not say that there is no such token, while n3 would accept it.
+    for _ in 0..2 {
+        let revoked = secured.try_admin(&format!("user token revoke shop {}", &token[4..12]));
+        assert!(revoked.status.code() == Some(6) && said(&revoked).contains("n3"), "{}", said(&revoked));
+    }
+    assert_eq!(secured.try_admin("user token revoke shop 00000000").status.code(), Some(3));
     let end = tokio::time::timeout(WITHIN, answers.message()).await.expect("in time");
     assert_refused(&end.expect_err("revoked"), Code::Unauthenticated, &["revoked"]);
     assert_eq!(open(&secured, &token).await.1.err().map(|status| status.code()), Some(Code::Unauthenticated));

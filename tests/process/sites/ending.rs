@@ -13,7 +13,6 @@ async fn a_drop_and_a_restore_are_refused_until_the_sites_are_removed() {
     let before = shell.json("keyspace list");
     let replace = "backup restore PLACE --keyspace default --replace-default";
     for (code, line, keyspace) in [
-        (2, "keyspace drop carts", "carts"),
         (2, "keyspace drop carts --yes", "carts"),
         (4, replace, "default"),
         (4, "backup restore PLACE --keyspace carts --as default", "default"),

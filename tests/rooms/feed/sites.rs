@@ -52,6 +52,17 @@ fn assert_refused(map: &ClusterMap, change: KeyspaceChange, cause: &str) {
     assert!(error.to_string().contains(cause), "{error}");
 }
 
+/// `site add --erase` does this before it drops the keyspace.
+fn close() -> KeyspaceChange {
+    let modes = ModesUpdate { restoring: Some("site".into()), ..ModesUpdate::default() };
+    KeyspaceChange::Update("a".into(), KeyspaceUpdate { modes, ..KeyspaceUpdate::default() })
+}
+
+#[test]
+fn an_open_keyspace_with_sites_is_not_dropped() {
+    assert_refused(&linked(), KeyspaceChange::Drop("a".into()), "`quoral site remove us --keyspace a`");
+}
+
 #[test]
 fn only_a_map_with_sites_needs_format_7() {
     let mut map = linked();
@@ -60,6 +71,7 @@ fn only_a_map_with_sites_needs_format_7() {
         (update(Some(SiteChange::Remove(LinkId(1))), None), 7),
         (update(Some(SiteChange::Remove(LinkId(2))), None), 5),
         (add(3, site("us", "origin")), 7),
+        (close(), 7),
         (KeyspaceChange::Drop("a".into()), 3),
     ] {
         let next = samples::changed(&map, change);

@@ -55,7 +55,7 @@ fn accepted(map: &ClusterMap, next: ClusterMap) -> ClusterMap {
 #[track_caller]
 fn attempt(map: &ClusterMap, change: KeyspaceChange) -> Result<ClusterMap, KeyspaceError> {
     match Edit::new(change, None).next(map)? {
-        Next::Propose(next, _) => Ok(accepted(map, next)),
+        Next::Propose(next, _) => Ok(samples::heard(accepted(map, next))),
         Next::Done(..) => Ok(map.clone()),
     }
 }

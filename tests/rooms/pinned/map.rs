@@ -12,6 +12,7 @@ use quoral::ring::histories::{
 use quoral::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::{IndexChange, ModesUpdate};
+use quoral::ring::notices::Subject;
 use quoral::ring::release::ReleaseLevel;
 use quoral::ring::restores::{Part, Restore, Stage};
 use quoral::ring::samples::{self, changed};
@@ -266,4 +267,24 @@ fn the_floor_of_a_newcomer_has_these_bytes_and_needs_level_16() {
     assert_section(&joined(16), 19, &[&node_4_since_map_3]);
     assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(15), ..joined(16) }.encode()).is_err());
     assert!(joined(15).plans.floors.is_empty());
+}
+
+#[test]
+fn notices_have_these_bytes() {
+    let _guard = keep_out();
+    let map = with_keyspace(&samples::map(3).at_level(ReleaseLevel(16)), "a", ModesUpdate::default());
+    let mut map = samples::proposed(&map, KeyspaceChange::Drop("a".into()));
+    map.add_revocation_notice(Subject::Revocation([7; 16]));
+    // Each has the version of its map, and one group: its nodes and its quorum.
+    let drop = [0, 1, b'a', 3, 1, 3, 1, 2, 3, 2];
+    assert_section(&map, 21, &[&[2], &drop, &[1], &[7; 16], &[3, 1, 3, 1, 2, 3, 1]]);
+}
+
+#[test]
+fn unchosen_keyspaces_have_these_bytes_and_need_level_16() {
+    let _guard = keep_out();
+    let with_w = NewKeyspace { w: Some(1), ..NewKeyspace::with_defaults("a", Conflicts::Lww) };
+    let map = changed(&samples::map(1).at_level(ReleaseLevel(16)), KeyspaceChange::Create(with_w));
+    assert_section(&map, 22, &[&[2], &[1, 0, 0], &[2, 0, 1, 1]]);
+    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(15), ..map }.encode()).is_err());
 }

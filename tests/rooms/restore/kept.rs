@@ -37,7 +37,7 @@ fn changed(map: &ClusterMap, change: KeyspaceChange) -> ClusterMap {
     let Ok(Next::Propose(next, _)) = Edit::new(change, None).at(DROPPED).next(map) else {
         panic!("no change")
     };
-    accepted(map, next)
+    samples::heard(accepted(map, next))
 }
 
 #[track_caller]

@@ -105,7 +105,7 @@ impl Host {
         let next = || self.edits.lock().expect("no panic while it is held").front().cloned();
         while let Some(edit) = next() {
             let service = node.service();
-            if service.maps.edit_cluster(&service.coordinator.links, &edit, None).await.is_err() {
+            if service.maps.edit_cluster(&service.coordinator.links, &edit, None, None).await.is_err() {
                 return;
             }
             self.edits.lock().expect("no panic while it is held").pop_front();

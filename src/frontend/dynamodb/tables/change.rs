@@ -18,6 +18,7 @@ use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
 use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
 use crate::ring::modes::ModesUpdate;
+use crate::ring::notices::Confirmed;
 
 const ATTEMPTS: usize = 16;
 /// How long a request waits for a new history. That is enough for a small table, and many tests use one without waiting.
@@ -66,9 +67,12 @@ async fn decide(
             }
         };
         let is_made = || {
-            let modes = call.node.map().modes.clone();
+            let map = call.node.map();
+            let modes = &map.modes;
             let log = modes.histories.open_log(before.id).map(|(_, log)| log);
-            modes.tables.get(&before.id) == after.as_ref() && uses.is_none_or(|uses| uses.is_made(log))
+            modes.tables.get(&before.id) == after.as_ref()
+                && uses.is_none_or(|uses| uses.is_made(log))
+                && map.check_drop_heard(name, &Confirmed::new()).is_ok()
         };
         match call.node.change_keyspace(call.admin()?, change, Some(before.map.version)).await {
             Ok(_) => {}
@@ -111,6 +115,13 @@ pub async fn update(
 /// `DeleteTable`. The table is gone at once, and the nodes free its disk space in the background, unless it has
 /// recovery (`src/ring/kept.rs`). Its stream can still be read.
 pub async fn delete(name: String, call: Call) -> Result<Answer, ApiError> {
-    let table = decide(&call, &name, None, &|_| Ok(None)).await?;
+    let table = match decide(&call, &name, None, &|_| Ok(None)).await {
+        // An SDK repeats a deletion that waits for nodes, and its caller would take "not found" for success.
+        Err(error) if error.kind == ErrorType::ResourceNotFound => {
+            let heard = call.node.map().check_drop_heard(&name, &Confirmed::new());
+            return Err(heard.map_or_else(|unheard| unheard.of_drop().into(), |()| error));
+        }
+        other => other?,
+    };
     Ok(Answer::of("TableDescription", description::of_deleted(&call, &table)))
 }
