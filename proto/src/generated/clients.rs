@@ -5917,8 +5917,8 @@ pub mod feed_client {
             self.inner.unary(req, path, codec).await
         }
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
-        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
-        /// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
+        /// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
         pub async fn catch_up(
             &mut self,
             request: impl tonic::IntoRequest<super::CatchUpRequest>,
@@ -5989,8 +5989,8 @@ pub mod feed_server {
             tonic::Status,
         >;
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
-        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
-        /// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
+        /// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
         async fn catch_up(
             &self,
             request: tonic::Request<super::CatchUpRequest>,
@@ -7832,7 +7832,8 @@ pub mod histories_client {
                 .insert(GrpcMethod::new("quoral.v1.Histories", "DrainHistory"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the next changes of one shard. It does not wait for new ones.
+        /// Returns the next changes of one shard. It does not wait for new ones. If the history has ended before its last
+        /// changes could be filed, a read without `until` returns OUT_OF_RANGE instead of `closed`.
         pub async fn read_history(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadHistoryRequest>,
@@ -7965,7 +7966,8 @@ pub mod histories_server {
             tonic::Response<super::HistoryPositions>,
             tonic::Status,
         >;
-        /// Returns the next changes of one shard. It does not wait for new ones.
+        /// Returns the next changes of one shard. It does not wait for new ones. If the history has ended before its last
+        /// changes could be filed, a read without `until` returns OUT_OF_RANGE instead of `closed`.
         async fn read_history(
             &self,
             request: tonic::Request<super::ReadHistoryRequest>,

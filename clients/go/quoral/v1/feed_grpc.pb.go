@@ -44,8 +44,8 @@ type FeedClient interface {
 	// the whole keyspace.
 	ConfirmBackup(ctx context.Context, in *ConfirmBackupRequest, opts ...grpc.CallOption) (*ConfirmBackupResponse, error)
 	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
-	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
-	// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
+	// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
 	CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpResponse, error)
 }
 
@@ -126,8 +126,8 @@ type FeedServer interface {
 	// the whole keyspace.
 	ConfirmBackup(context.Context, *ConfirmBackupRequest) (*ConfirmBackupResponse, error)
 	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
-	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the rights
-	// `monitor`, and `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
+	// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
 	CatchUp(context.Context, *CatchUpRequest) (*CatchUpResponse, error)
 	mustEmbedUnimplementedFeedServer()
 }

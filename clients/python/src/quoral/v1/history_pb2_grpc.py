@@ -75,7 +75,8 @@ class HistoriesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReadHistory(self, request, context):
-        """Returns the next changes of one shard. It does not wait for new ones.
+        """Returns the next changes of one shard. It does not wait for new ones. If the history has ended before its last
+        changes could be filed, a read without `until` returns OUT_OF_RANGE instead of `closed`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
