@@ -75,7 +75,8 @@ async fn stops_when_it_panics(name: String, (_dir, mut running): (tempfile::Temp
     } else {
         running.node.tasks().planted.panic_in(&name);
     }
-    let stopped = tokio::time::timeout(NOTICED_WITHIN, serve(&running.node, &mut running.dir)).await;
+    let stopped =
+        tokio::time::timeout(NOTICED_WITHIN, serve(&running.config, &running.node, &mut running.dir)).await;
     let error = stopped.unwrap_or_else(|_| panic!("nobody noticed that {name} had panicked"));
     let error = error.expect_err("it can't go on").to_string();
     assert!(error.contains(&format!("{name:?} panicked: planted in {name}")), "{error}");
