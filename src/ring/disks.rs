@@ -10,7 +10,7 @@
 //!    of the other nodes have stored it (`src/ring/joining.rs`), so the old one finds no majority again. Such a
 //!    refusal stops no running process, because the empty directory may never be admitted.
 //! 3. An empty directory has no rank yet. If a wrong clock would give it too low a rank, it is told to begin
-//!    a later incarnation.
+//!    a later incarnation. Then it greets all nodes again, because those that have stored it have too low a rank.
 //! 4. The cluster map has a *floor* for each id, and no directory below it is accepted. A directory that has
 //!    replaced another one raises the floor to its own rank. That tells the nodes that were away, those that
 //!    join later or lose their own disks, and the retired process itself, which stops.

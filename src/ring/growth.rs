@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::layout::{ClusterMap, DEFAULT_KEYSPACE, NewKeyspace};
-use super::ledger::{USUAL_REPLICAS, planned};
+use super::ledger::{LEDGER, USUAL_REPLICAS, planned};
 use super::modes::ChosenQuorums;
 use super::release::ReleaseLevel;
 use super::served::{Handicaps, Working};
@@ -117,6 +117,15 @@ impl ClusterMap {
                 due.push(growth);
             }
         }
+        // A ledger that was created while keyspaces grew has only their old number of replicas.
+        let has_grown = self.unchosen().any(|(keyspace, _)| keyspace.n >= USUAL_REPLICAS);
+        if let Some(ledger) = self.keyspace(LEDGER).filter(|ledger| has_grown && ledger.n < USUAL_REPLICAS) {
+            let quorum = quorum_with(ledger, ChosenQuorums { r: None, w: None }, USUAL_REPLICAS);
+            let growth = StagedChange::Replicas(ledger.id, quorum);
+            if !self.plans.ignores(&growth) {
+                due.push(growth);
+            }
+        }
         due
     }
 
@@ -145,8 +154,22 @@ impl ClusterMap {
         // Newcomers are no members yet, so they were not asked.
         let mut working = working.clone();
         working.extend(self.plans.newcomers().map(|newcomer| (newcomer.id, Handicaps::default())));
-        let is_harmless = next.obstacles(&working).is_empty() && staged.lacks_room(&next, disks).is_none();
-        is_harmless.then_some(staged)
+        let has_room = staged.lacks_room(&next, disks).is_none() && self.has_room_to_grow(disks);
+        (has_room && next.obstacles(&working).is_empty()).then_some(staged)
+    }
+
+    /// A plan takes all keyspaces for equally large, so empty ones would hide the size of a large one. Nobody
+    /// reads the plan of a growth, so this assumes that all data is in the keyspace that grows most.
+    fn has_room_to_grow(&self, disks: &KnownDisks) -> bool {
+        let least = self.unchosen().map(|(keyspace, _)| keyspace.n).filter(|n| *n < USUAL_REPLICAS).min();
+        let Some(least) = least else { return true };
+        let staying = Vec::from_iter(self.known_nodes().filter(|node| !self.plans.lets_go(node.id)));
+        let one_copy = disks.held.values().sum::<u64>() / u64::from(least);
+        let after = one_copy.saturating_mul(USUAL_REPLICAS.into()) / staying.len() as u64;
+        staying.iter().all(|node| {
+            let copies = after.saturating_sub(disks.held.get(&node.id).copied().unwrap_or_default());
+            copies == 0 || disks.space.get(&node.id).is_none_or(|disk| !disk.with(copies).is_crowded(after))
+        })
     }
 
     /// Whether the change that goes on is one in which the nodes only let keyspaces grow.

@@ -431,7 +431,7 @@ impl PeerLink {
     }
 
     /// Sends the requests of the link to the node that has sent `welcome`, until the connection ends or the
-    /// future `retired` does. `up` is called once the link is up. `observe` is called with each clock that the
+    /// future `cut` does. `up` is called once the link is up. `observe` is called with each clock that the
     /// other node sends.
     pub async fn run(
         &self,
@@ -440,11 +440,11 @@ impl PeerLink {
         introduction: Arc<dyn Introduction>,
         up: impl FnOnce() + Send,
         observe: impl Fn(Stamp) + Send,
-        retired: impl Future<Output = ()> + Send,
+        cut: impl Future<Output = LinkError> + Send,
     ) -> LinkError {
         let result = tokio::select! {
             biased;
-            () = retired => Err(LinkError::Outdated),
+            error = cut => Err(error),
             result = self.serve(channel, welcome, introduction, up, observe) => result,
         };
         self.fail_all();

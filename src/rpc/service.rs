@@ -30,7 +30,8 @@ use super::suspensions::{Suspension, Suspensions};
 use super::{buffers, checksum};
 use crate::net::gathering::Gathering;
 use crate::net::transport::{BoxFuture, ConnectInfo};
-use crate::proto::{self, answer, operation, peer_codec, peer_server::Peer, peer_server::PeerServer};
+use crate::proto::operation::Kind;
+use crate::proto::{self, answer, peer_codec, peer_server::Peer, peer_server::PeerServer};
 use crate::ring::aside::Completeness;
 use crate::ring::decree::Reply;
 use crate::ring::release::{Disagreement, ReleaseLevel};
@@ -277,10 +278,12 @@ fn take_message<H: PeerHandler>(
     for operation in message.operations {
         let until = (operation.until_us > 0).then_some(Mono(operation.until_us));
         let mut from = Sender { owners: owners_of(&operation), until, ..sender };
-        if matches!(operation.kind, Some(operation::Kind::Store(_) | operation::Kind::Forward(_))) {
+        if let Some(Kind::Store(_) | Kind::Forward(_) | Kind::Propose(_) | Kind::ProposeAs(_)) =
+            operation.kind
+        {
             from.suspension = suspension;
         }
-        let is_ping = matches!(operation.kind, Some(operation::Kind::Ping(_)));
+        let is_ping = matches!(operation.kind, Some(Kind::Ping(_)));
         if let Some(slot) = admit(operation.id, &from, is_ping)
             && let Some(request) = Asked::read(operation, slot, node.value_limit())
         {

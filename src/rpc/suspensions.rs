@@ -8,7 +8,7 @@
 //!
 //! Caveats:
 //! - The client's timeout is unknown here. So after a suspension of about the greatest age of a message, new
-//!   forwarded writes and imports of that node are refused too, for [`TIMEOUT_MAX`].
+//!   forwarded writes, `cas` commands and imports of that node are refused too, for [`TIMEOUT_MAX`].
 //! - A receiver that has started during the suspension notices nothing.
 
 use std::collections::BTreeMap;

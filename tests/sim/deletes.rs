@@ -574,21 +574,27 @@ fn with_one_full_disk_the_others_take_the_puts() {
 #[test]
 fn f04_a_resumed_machine_forwards_no_write_that_may_be_old() {
     apart!();
+    for conflicts in [Conflicts::Lww, Conflicts::Cas] {
+        forward_after_a_suspension(Arc::new(Space { name: "strict".into(), conflicts, ..default_space(3) }));
+    }
+}
+
+fn forward_after_a_suspension(space: Arc<Space>) {
     const AGE_MS: u64 = 5_000;
     let upkeep = Upkeep { purge: Some(Purge { grace_ms: 10_000, age_ms: AGE_MS }), ..HASTY };
-    let space = space("strict", false);
     let mut cluster = cluster(4, 0, &space, upkeep, None);
     let (_, others) = places(&cluster, &space, "k");
     let resumed = others[0];
-    does(&mut cluster, Deed::Put, ask(resumed, &space, 3));
+    let request = || Ask { level: None, ..ask(resumed, &space, 3) };
+    does(&mut cluster, Deed::Put, request());
     let began = cluster.now_ms();
     *cluster.hosts[resumed].standstill.lock().unwrap() = began..began + 2 * AGE_MS;
     cluster.cut_off(resumed);
     run(&mut cluster, 2 * AGE_MS);
     cluster.heal();
     run(&mut cluster, 2_000);
-    does(&mut cluster, Deed::Get, ask(resumed, &space, 3));
-    assert!(!tries(&mut cluster, Deed::Put, ask(resumed, &space, 3)), "it may be from before");
+    does(&mut cluster, Deed::Get, request());
+    assert!(!tries(&mut cluster, Deed::Put, request()), "it may be from before");
     run(&mut cluster, AGE_MS);
-    does(&mut cluster, Deed::Put, ask(resumed, &space, 3));
+    does(&mut cluster, Deed::Put, request());
 }

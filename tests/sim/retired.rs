@@ -18,7 +18,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::canaries::has_canaries;
 use crate::cas::scenario::purging;
-use crate::check::{Finding, check};
+use crate::check::{Finding, check_with};
 use crate::client::{Ask, Client};
 use crate::cluster::{Cluster, Setup, Weather, mix};
 use crate::owners::{commit, is_over, member, step_until};
@@ -159,7 +159,7 @@ fn play(seed: u64, canary: Option<Canary>) -> (Vec<Finding>, bool) {
     scene.cluster.run_for(5_000);
     scene.send(Verb::Get, ALL, &members);
     let serves = |host: usize| scene.cluster.hosts[host].service().is_some();
-    (check(&scene.cluster.recorder.ops()), serves(new) && !serves(old))
+    (check_with(&scene.cluster.recorder.ops(), &scene.cluster.setup.upkeep), serves(new) && !serves(old))
 }
 
 /// Runs the seeds in `QUORAL_SIM_SEEDS`, or else a few.

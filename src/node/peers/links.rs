@@ -72,7 +72,7 @@ pub struct LinksParts {
 /// The links to all other nodes.
 pub struct Links {
     me: Me,
-    incarnation: Mutex<OwnIncarnation>,
+    incarnation: watch::Sender<OwnIncarnation>,
     rank: watch::Receiver<Option<Rank>>,
     /// The data directories of the other nodes.
     pub disks: KnownDisks,
@@ -148,7 +148,7 @@ impl Links {
         let LinksParts { me, env, clock, committer, metrics, map, listed, founder, refill, rank } = parts;
         Arc::new(Links {
             me,
-            incarnation: Mutex::new(me.incarnation),
+            incarnation: watch::Sender::new(me.incarnation),
             rank,
             disks: KnownDisks::new(committer.clone(), map.clone()),
             env,
@@ -329,7 +329,7 @@ impl Links {
 
     /// The current incarnation of this node's data.
     pub fn incarnation(&self) -> OwnIncarnation {
-        *self.incarnation.lock()
+        *self.incarnation.borrow()
     }
 
     /// The name under which readers know the journals of this node.
@@ -337,7 +337,7 @@ impl Links {
         JournalId { node: self.me.node, incarnation: self.incarnation().number }
     }
 
-    /// Sets the incarnation of this node's data that later greetings name.
+    /// Sets the incarnation of this node's data that later greetings name. All links greet again.
     pub fn begin_incarnation(&self, incarnation: OwnIncarnation) {
         let before = self.incarnation().number;
         assert!(
@@ -345,7 +345,7 @@ impl Links {
             "the peers would refuse life {} after {before}",
             incarnation.number
         );
-        *self.incarnation.lock() = incarnation;
+        self.incarnation.send_replace(incarnation);
     }
 
     /// The result of the last attempt to connect to each other node. The receiver sees each change.
@@ -486,6 +486,7 @@ impl Links {
         link: &PeerLink,
         channel: Channel,
     ) -> Result<Infallible, LinkError> {
+        let mut incarnation = self.incarnation.subscribe();
         let welcome = link::greet(channel.clone(), self.hello(peer)).await?;
         if welcome.node != peer {
             return Err(LinkError::Stranger(welcome.node));
@@ -500,13 +501,20 @@ impl Links {
                 None => std::future::pending().await,
             }
         };
+        let cut = async {
+            tokio::select! {
+                biased;
+                () = retired => LinkError::Outdated,
+                _ = incarnation.changed() => LinkError::Broken("this node has begun a new incarnation".into()),
+            }
+        };
         let up = || {
             tracing::info!(peer = %name, "link up");
             self.metrics.links.inc();
             self.set_contact(peer, Contact::Accepted);
         };
         let observe = |clock| self.observe_clock(clock);
-        Err(link.run(channel, welcome, self.clone(), up, observe, retired).await)
+        Err(link.run(channel, welcome, self.clone(), up, observe, cut).await)
     }
 
     /// The data directory of the process that has answered, if it names one. Fails if that is outdated.

@@ -49,7 +49,8 @@ impl Coordinator {
                     session: None,
                     timeout: self.left(deadline),
                 };
-                let found = self.get_from(&get, route, deadline).await?;
+                // A write with a lower `w`, or a sloppy one, can succeed where this read fails.
+                let Ok(found) = self.get_from(&get, route, deadline).await else { return Ok(()) };
                 found.tombstone_stamp.is_some() || !found.siblings.is_empty()
             }
         };

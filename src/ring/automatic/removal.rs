@@ -50,7 +50,8 @@ fn check(map: &ClusterMap, dead: NodeId, along: &[StagedChange], facts: &Facts) 
         staged.edited(&ClusterEdit::Request(leave_of(dead)), None).map_err(refused)?.unwrap_or(staged);
     let next = staged.preview().map_err(refused)?;
     if let Some(why) = next.shrink_warning() {
-        return Err(Wait::warning(format!("without {}, {why}", map.name_of(dead))));
+        let name = map.name_of(dead);
+        return Err(Wait::warning(format!("without {name}, {why}: add a node, or start {name}")));
     }
     if let Some(wait) = unsettled_change(&staged, &next, facts, Some(dead)) {
         return Err(wait);

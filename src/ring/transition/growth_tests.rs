@@ -128,3 +128,23 @@ fn a_hold_delays_growth_for_as_long_as_it_lasts() {
     let mut grower = Grower::default();
     assert_eq!([Mono(0), Mono(0) + lasts].map(|now| grower.is_held(now, &map)), [true, false]);
 }
+
+#[test]
+fn an_empty_keyspace_does_not_hide_that_growth_lacks_room() {
+    let map = without_growth().with_ledger().expect("possible").expect("it is new");
+    let held = [1, 2, 3].map(|id| (NodeId(id), 33_000)).into();
+    let space = [(NodeId(2), DiskSpace { size: 100_000, free: 67_000 })].into();
+    assert_eq!(by_itself(&map, &[], &KnownDisks { held, space, ..KnownDisks::default() }), None);
+}
+
+#[test]
+fn a_ledger_that_was_created_during_growth_follows_by_itself() {
+    let disks = KnownDisks::default();
+    let staged = stage(&lone(), [2, 3].map(member).map(StagedChange::Add));
+    let growing = staged.with_growth(&working(&staged, &[]), &disks).edited(&ClusterEdit::Commit(1), None);
+    let with_ledger = growing.expect("possible").expect("a change begins").with_ledger();
+    let grown = run(with_ledger.expect("possible").expect("it is new"), &[]).0;
+    assert_eq!((numbers(&grown, "default"), numbers(&grown, "@transactions")), ([3, 2, 2], [1, 1, 1]));
+    let followed = run(by_itself(&grown, &[], &disks).expect("a commit"), &[]).0;
+    assert_eq!(numbers(&followed, "@transactions"), [3, 2, 2]);
+}

@@ -16,6 +16,7 @@ const DIRECTORIES: usize = 3;
 enum Rule {
     RankStays,
     OnlyEmptyOnesAreRenewed,
+    RenewedOnesGreetAgain,
     Floor,
     JoinRaisesFloor,
 }
@@ -39,7 +40,7 @@ struct Directory {
     incarnation: u64,
     starts: u64,
     rank: Option<Rank>,
-    /// One bit for each node that has taken it.
+    /// One bit for each node that counts for its admission.
     taken_by: u8,
 }
 
@@ -115,7 +116,12 @@ impl Model {
                 self.witnesses[witness].known = Some(disk);
                 self.directories[at].taken_by |= 1 << witness;
             }
-            Verdict::TooEarly(above) => self.directories[at].incarnation = above.0 + 1,
+            Verdict::TooEarly(above) => {
+                self.directories[at].incarnation = above.0 + 1;
+                if self.has(Rule::RenewedOnesGreetAgain) {
+                    self.directories[at].taken_by = 0;
+                }
+            }
             Verdict::Known(_)
             | Verdict::Copy
             | Verdict::WentBack(_)
@@ -193,8 +199,9 @@ impl World for Model {
 
     fn flaw(&self) -> Option<Flaw> {
         let newest = self.directories.len() - 1;
-        for (witness, Witness { known, map }) in self.witnesses.iter().enumerate() {
-            let last_taken = known.map_or(0, |known| known.disk.0 as usize);
+        for (witness, Witness { map, .. }) in self.witnesses.iter().enumerate() {
+            let is_successor = |of: &Directory| of.rank.is_some() && of.taken_by & (1 << witness) != 0;
+            let last_taken = self.directories.iter().rposition(is_successor).unwrap_or(0);
             let is_accepted = |at| matches!(self.verdict(at, witness), Verdict::Known(_) | Verdict::Take(_));
             if (0..last_taken.max(map.retires)).any(is_accepted) {
                 return Some(Flaw::RetiredIsAccepted);
@@ -212,13 +219,19 @@ impl World for Model {
 
 #[test]
 fn f12_a_retired_directory_is_never_accepted_again() {
-    assert_sound(Setup { others: 2, without: None }, 14, 1_000);
-    assert_sound(Setup { others: 3, without: None }, 10, 1_000);
+    assert_sound(Setup { others: 2, without: None }, 14, 10_000);
+    assert_sound(Setup { others: 3, without: None }, 10, 10_000);
 }
 
 #[test]
 fn without_each_rule_a_retired_directory_is_accepted() {
-    for rule in [Rule::RankStays, Rule::OnlyEmptyOnesAreRenewed, Rule::Floor, Rule::JoinRaisesFloor] {
-        assert_found(Setup { others: 2, without: Some(rule) }, 8, Flaw::RetiredIsAccepted);
+    for rule in [
+        Rule::RankStays,
+        Rule::OnlyEmptyOnesAreRenewed,
+        Rule::RenewedOnesGreetAgain,
+        Rule::Floor,
+        Rule::JoinRaisesFloor,
+    ] {
+        assert_found(Setup { others: 2, without: Some(rule) }, 12, Flaw::RetiredIsAccepted);
     }
 }

@@ -34,11 +34,17 @@ impl Cluster {
         self.hosts[host].disks.load(Ordering::Relaxed) > 0
     }
 
-    /// The nodes that have not yet got back the data that they lost.
+    /// The nodes that have not yet got back the data that they lost. One that was removed for good may stop.
     pub fn refilled(&self) -> Vec<String> {
         let is_whole = |host: &&Arc<Host>| {
             host.service().is_some_and(|node| !node.coordinator.refill.is_filling() && node.maps.votes())
         };
-        self.hosts.iter().filter(|host| !is_whole(host)).map(|host| host.name.clone()).collect()
+        let maps = self.maps();
+        let is_banned = |host: &&Arc<Host>| maps.iter().any(|(_, map)| map.banned.contains(&host.id));
+        self.hosts
+            .iter()
+            .filter(|host| !is_whole(host) && !is_banned(host))
+            .map(|host| host.name.clone())
+            .collect()
     }
 }
