@@ -38,7 +38,7 @@ fn f12_an_old_process_that_outlives_its_replacement_stops_for_good() {
     assert_ends(&mut cluster.nodes[2]);
 
     // No node is left to refuse the directory.
-    cluster.kill_all();
+    cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.nodes[2].start();
     assert_ends(&mut cluster.nodes[2]);
     let log = cluster.nodes[2].log_tail(1);
