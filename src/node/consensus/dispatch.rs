@@ -11,6 +11,7 @@ use super::Consensus;
 use super::knowledge::OwnKnowledge;
 use super::queues::Undecided;
 use crate::machine::Machine as _;
+use crate::node::host::tasks::results_of;
 use crate::node::host::trace::Trace;
 use crate::node::peers::ask::AskError;
 use crate::node::peers::refusals::Refusals;
@@ -123,10 +124,10 @@ impl Consensus {
             let route = route.clone();
             running.spawn(async move { (tag, consensus.run(&route, &key, Command::Read, deadline).await) });
             if running.len() == SETTLED_AT_ONCE {
-                settled.extend(std::mem::take(&mut running).join_all().await);
+                settled.extend(results_of(std::mem::take(&mut running)).await);
             }
         }
-        settled.extend(running.join_all().await);
+        settled.extend(results_of(running).await);
         settled
     }
 

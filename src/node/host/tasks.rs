@@ -12,13 +12,13 @@ use std::any::Any;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
 use parking_lot::Mutex;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 
 /// The task that ended, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,6 +120,20 @@ impl Tasks {
 pub fn spawn_boxed(task: impl Future<Output = ()> + Send + 'static) {
     let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
     tokio::spawn(task);
+}
+
+/// Waits for all these tasks. `JoinSet::join_all` would panic when the node stops, because the runtime then
+/// cancels them. The caller is cancelled next, so this just waits for that.
+pub async fn results_of<T: 'static>(mut tasks: JoinSet<T>) -> Vec<T> {
+    let mut results = Vec::with_capacity(tasks.len());
+    while let Some(ended) = tasks.join_next().await {
+        match ended {
+            Ok(result) => results.push(result),
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(_) => std::future::pending().await,
+        }
+    }
+    results
 }
 
 fn note(first: &First, task: String, result: Result<(), Box<dyn Any + Send>>) {

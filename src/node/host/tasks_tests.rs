@@ -83,3 +83,14 @@ async fn a_thread_is_watched_like_a_task() {
     tasks.thread("four", || panic!("no number")).expect("started");
     assert_eq!(first_end(&tasks).await, "\"four\" panicked: no number");
 }
+
+#[tokio::test]
+async fn the_wait_for_a_cancelled_task_does_not_panic() {
+    let mut tasks = tokio::task::JoinSet::new();
+    let task = tasks.spawn(std::future::pending::<()>());
+    task.abort();
+    while !task.is_finished() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(futures_util::FutureExt::now_or_never(super::results_of(tasks)), None);
+}

@@ -18,6 +18,7 @@ use super::error::StartError;
 use crate::node::config::Config;
 use crate::node::host::datadir::{DataDir, aside};
 use crate::node::host::env::Env;
+use crate::node::host::tasks::results_of;
 use crate::ring::aside::{Obstacle, judge};
 use crate::ring::layout::ClusterMap;
 use crate::rpc::link;
@@ -59,7 +60,7 @@ pub async fn ask(config: &Config, env: &Env, cluster: ClusterId) -> Result<(), O
             calls
                 .spawn(async move { Some((address, ask_completeness(channel?, ANSWER_WITHIN).await.ok()?)) });
         }
-        for (address, (map, answer)) in calls.join_all().await.into_iter().flatten() {
+        for (address, (map, answer)) in results_of(calls).await.into_iter().flatten() {
             if map.cluster == cluster {
                 older = older.or(answer.is_none().then_some(address));
                 answers.extend(answer.map(|(node, answer)| (node, (map.founding(), answer))));

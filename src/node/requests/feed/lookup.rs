@@ -9,6 +9,7 @@ use crate::feed::entry::{FeedKey, JournalId};
 use crate::feed::lookup::{Effect, Event, Found, Lookup, Wanted};
 use crate::feed::topology::owners_for_get;
 use crate::machine::Machine as _;
+use crate::node::host::tasks::results_of;
 use crate::node::peers::ask::AskError;
 use crate::node::requests::Coordinator;
 use crate::node::requests::read_driver::Repairs;
@@ -80,7 +81,7 @@ impl Coordinator {
                 (node, answer.map_err(|error| error.to_string()))
             });
         }
-        asked.join_all().await.into_iter().collect()
+        results_of(asked).await.into_iter().collect()
     }
 
     /// Looks up the first keys, until they fill a message or the time is up. Also returns the last failure.
