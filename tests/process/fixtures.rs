@@ -2,8 +2,8 @@
 //!
 //! `tests/process/fixtures/make` makes them with the program of a release, and says what is in them. The tests expect the
 //! answers that this program gave. `upgrades.rs` has the fixture of level 1. Levels 4 to 6 have none for the engines,
-//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`], [`transactions`], [`history`] and
-//! [`quotas`] have what they add.
+//! because they change none of these bytes. [`users`], [`cas`], [`feed`], [`index`], [`dynamodb`], [`transactions`], [`history`],
+//! [`quotas`] and [`retired`] have what they add.
 //!
 //! Why the age of a fixture does not matter:
 //! 1. A node remembers request ids for ten minutes from its start, whenever they were stored.
@@ -19,6 +19,7 @@ mod formats;
 mod history;
 mod index;
 mod quotas;
+mod retired;
 mod tables;
 mod transactions;
 mod users;
@@ -70,7 +71,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "users" => &[4, 5, 6],
         "cas" => &[5, 6],
         "feed" => &[6],
-        "index" | "dynamodb" | "extended" | "transactions" | "history" | "kept" | "quotas" => &[],
+        "index" | "dynamodb" | "extended" | "transactions" | "history" | "kept" | "quotas" | "retired" => &[],
         _ => &[3],
     };
     let each_from = match kind {
@@ -79,6 +80,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         "transactions" => 13,
         "extended" | "history" => 14,
         "kept" | "quotas" => 15,
+        "retired" => 16,
         _ => 7,
     };
     for level in older.iter().copied().chain(each_from..=ReleaseLevel::NEWEST.0) {
@@ -86,7 +88,7 @@ fn fixtures(kind: &str) -> impl Iterator<Item = Fixture> {
         assert!(names.iter().any(|name| name.starts_with(&start)), "no {start}*{kind}: run {FOLDER}/make");
     }
     let nodes = match kind {
-        "lsm" | "sled" => 3,
+        "lsm" | "sled" | "retired" => 3,
         "history" | "quotas" => 2,
         _ => 1,
     };
