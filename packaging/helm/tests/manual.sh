@@ -13,8 +13,7 @@ commit() {
 installs() {
   helm_does install quoral "$chart" --set automatic=false,config.bootstrap.partitions=16 --wait
   quoral status >/dev/null
-  quoral user add shop --read default --write default 2>/dev/null > token
-  kubectl get secret quoral-key --output 'go-template={{ index .data "ca.pem" | base64decode }}' > ca.pem
+  add_user
   await env QUORAL_CA_FILE=ca.pem QUORAL_TOKEN="$(cat token)" "$program" --endpoints quoral:7400 put greeting hello --w all
   helm_does test quoral
 }

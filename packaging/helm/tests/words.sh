@@ -71,6 +71,12 @@ quoral() {
   kubectl exec quoral-0 -- quoral "$@"
 }
 
+# Writes the files with which load.py logs in.
+add_user() {
+  quoral user add shop --read default --write default 2>/dev/null > token
+  kubectl get secret quoral-key --output 'go-template={{ index .data "ca.pem" | base64decode }}' > ca.pem
+}
+
 upgrade() {
   helm_does upgrade quoral "$chart" --reuse-values "$@"
 }
