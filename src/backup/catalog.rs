@@ -111,6 +111,9 @@ impl Catalog {
         let newest = selection.manifests().max();
         newest.map(|newest| (newest, selection)).ok_or_else(|| {
             let by = at.map(|at| {
+                if at >= oldest {
+                    return format!(" that had ended by {}", at.utc());
+                }
                 format!(" that had ended by {}; its oldest backup ended at {}", at.utc(), oldest.utc())
             });
             self.store.lacks(&(backup_of(only) + &by.unwrap_or_default()))

@@ -42,8 +42,8 @@ impl ClusterMap {
         let name = &keyspace.name;
         format!(
             "the dead rows of keyspace {name:?} {share} the {ceiling} that its quota allows them{state}: deleted and \
-             expired keys stay until they are purged, so start any node that is down and wait, or raise the quota \
-             with `quoral keyspace update {name} --quota SIZE`"
+             expired keys stay until they are purged, which by default takes over four hours, and needs all nodes. \
+             Raise the quota with `quoral keyspace update {name} --quota SIZE`"
         )
     }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, listed, run, said};
+use super::cluster::{Cluster, Node, cli, eventually, free_ports, http_get, in_one_line, listed, run, said};
 use super::members::{commit, newcomer, wait_until_staged};
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -81,6 +81,9 @@ fn a_founder_that_starts_first_on_an_empty_disk_waits_for_its_cluster() {
         wait_for_reason(founder, "and founds none");
     }
     assert!(founder.log_text().contains(&format!("delete {}", founder.note().display())));
+    let status = in_one_line(&said(&cli(&[founder.client], &["status"]).0));
+    assert!(status.contains("Start the other nodes"), "{status}");
+    assert!(!["one replica", "votes of", "has level"].iter().any(|claim| status.contains(claim)), "{status}");
     joiner.start();
     wait_for_greeting(founder);
 }

@@ -222,7 +222,8 @@ impl Restore<'_> {
             let saved = selection.users.as_ref().ok_or_else(|| {
                 store.error(
                     &manifest.path(),
-                    "has no users, because it was made without a login with the right `admin`; --at can choose an earlier backup",
+                    "has no users, because it was made without a login with the right `admin`. Leave --users out, \
+                     or choose a backup that has them with --at",
                 )
             })?;
             users::check(cluster, saved).await?;

@@ -44,8 +44,8 @@ pub fn load(config: &Config, storage: &dyn Storage) -> Result<Founder, StorageEr
 }
 
 /// What a node waits for that founds no cluster because of rule 8.
-const NAMED_CLUSTER: &str = "a member of the cluster that bootstrap.cluster_id or its bootstrap.note_file names, and founds none. If \
-     the members can't find this node, replace bootstrap.nodes by bootstrap.join with the address of one. To found a new cluster \
+const NAMED_CLUSTER: &str = "a member of the cluster that bootstrap.cluster_id or its bootstrap.note_file names, and founds none. Start \
+     the other nodes. If they can't find this node, replace bootstrap.nodes by bootstrap.join with the address of one. To found a new cluster \
      instead, remove bootstrap.cluster_id, the note file and the data directory";
 /// The same for rule 9.
 const ONLY_ON_REQUEST: &str = "a member of its cluster. It can't write bootstrap.note_file, so it does not know whether it has lost a \

@@ -56,8 +56,8 @@ pub fn applied(mut config: Config) -> Config {
         bootstrap.cluster_id = Some(cluster);
         if found.is_none() {
             tracing::warn!(
-                "this node has no data, but has served in cluster {cluster}, so it waits for a member of that. To \
-                 found a new cluster instead, stop it, and delete {note} and {dir}"
+                "this node has no data, but has served in cluster {cluster}, so it waits until you start the \
+                 other nodes. To found a new cluster instead, stop this node, and delete {note} and {dir}"
             );
         }
     } else if let Err(error) = open(&path) {

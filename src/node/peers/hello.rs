@@ -321,8 +321,8 @@ impl Handshakes {
             Verdict::Displaced | Verdict::Retired => {
                 let reason = format!(
                     "node {node} ({name}) has a later data directory, which took the place of this one, {}: it \
-                     is retired, and lacks what was written since. Start the node on the other directory. If \
-                     that is lost, start it on an empty one",
+                     is retired, and lacks what was written since. Let the node run on the later directory, \
+                     and delete this one. If the later one is lost, start the node on an empty directory",
                     hello.disk
                 );
                 Err(HelloRefusal {

@@ -7,6 +7,7 @@ use super::words::{self, full_disk, only_copies_words, refused_words};
 use super::{failures, trends};
 use crate::proto;
 use crate::report::{histories, indexes, sites};
+use crate::ring::founding::FIRST_MAP;
 use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
 use crate::types::limits::QUARANTINE_WAITING;
@@ -21,14 +22,18 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
     let nodes = || status.nodes.iter();
     let problems = nodes().filter(|node| !node.problem.is_empty());
     let line = |text: &str| if text.is_empty() { String::new() } else { format!("{text}\n") };
+    // The first map only repeats the configuration, which may be that of a cluster that has since grown.
+    let is_waiting = nodes().any(|node| node.node_id == status.answered_by && !node.problem.is_empty());
+    let has_no_cluster = is_waiting && status.map_version == FIRST_MAP.0;
+    let of_map = |text: String| if has_no_cluster { String::new() } else { text };
     vec![
         ("way_out", way_out(status)),
         ("failures", failures::lines(status)),
         ("problems", problems.map(|node| format!("{} {}\n", node.name, node.problem)).collect()),
-        ("map_problem", line(&status.map_problem)),
-        ("fatal_loss", line(&printable(&status.fatal_loss))),
+        ("map_problem", of_map(line(&status.map_problem))),
+        ("fatal_loss", of_map(line(&printable(&status.fatal_loss)))),
         ("shape", status.shape_notes.iter().map(|note| printable(note) + "\n").collect()),
-        ("upgrade", level_line(status) + &line(&status.upgrade)),
+        ("upgrade", of_map(level_line(status) + &line(&status.upgrade))),
         ("restores", status.restoring.iter().map(|name| closed_line(status, name)).collect()),
         ("full_disks", nodes().filter_map(full_disk_line).collect()),
         ("quotas", status.quota_notes.iter().map(|note| printable(note) + "\n").collect()),
