@@ -248,7 +248,7 @@ impl Client {
 
     /// Drops a keyspace through a node.
     pub async fn drop_keyspace(&mut self, node: usize, params: &Params) -> Answer<()> {
-        let request = proto::DropKeyspaceRequest { name: params.keyspace.clone(), if_version: None };
+        let request = proto::DropKeyspaceRequest { name: params.keyspace.clone(), ..Default::default() };
         let send = |attempt: Attempt| {
             let request = request.clone();
             async move { attempt.cluster().drop_keyspace(attempt.request(request)).await }

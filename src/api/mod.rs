@@ -45,7 +45,7 @@ pub use self::views::{
     ReplicaView, StatusView,
 };
 use crate::net::transport::BoxFuture;
-use crate::ring::keyspaces::KeyspaceChange;
+use crate::ring::keyspaces::{KeyspaceChange, Precondition};
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::{IndexChange, IndexError, ModesUpdate};
 use crate::ring::sites::SiteChange;
@@ -489,14 +489,13 @@ pub trait ClusterHandler: Guarded {
         by: AsAdmin,
         request: NewKeyspaceRequest,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), CreateKeyspaceError>>;
-    /// Changes or drops a keyspace. If `if_version` is given, the change is only made to that version of the
-    /// cluster map. Returns the keyspace after the change (for a drop: as it was before), and the new map
-    /// version.
+    /// Changes or drops a keyspace. Returns the keyspace after the change (for a drop: as it was before), and
+    /// the new map version.
     fn change_keyspace(
         &self,
         by: AsAdmin,
         change: KeyspaceChange,
-        if_version: Option<MapVersion>,
+        precondition: Precondition,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), ChangeKeyspaceError>>;
     /// Makes a change that an operator wants for the nodes of the cluster. If `if_version` is given, the change is
     /// only made to that version of the cluster map. Returns the map with the change.

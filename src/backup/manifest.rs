@@ -11,6 +11,7 @@ use crate::dynamodb::table::Table;
 use crate::history::cut::stamp_at;
 use crate::history::eras::Doubt;
 use crate::ring::histories::ClockStep;
+use crate::ring::ledger::USUAL_REPLICAS;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
 use crate::types::limits::{
@@ -103,6 +104,9 @@ pub struct Saved {
 pub struct Settings {
     pub conflicts: Conflicts,
     pub n: u32,
+    /// Releases below level 16 don't write this, and ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub n_grows: bool,
     pub r: u32,
     pub w: u32,
     pub sloppy: bool,
@@ -339,10 +343,25 @@ impl Saved {
 }
 
 impl Settings {
+    /// The settings for a new keyspace in a cluster of so many nodes. If only the size of a cluster has set the
+    /// number of replicas and the quorums, the keyspace gets the defaults, and grows with its cluster.
+    pub fn for_cluster_of(&self, members: u32) -> Settings {
+        let fitted = self.lowered_to(self.n.min(members));
+        let is_cut_short = fitted.n < self.n && fitted.n < USUAL_REPLICAS.into();
+        if !(fitted.has_majorities() && (self.n_grows || is_cut_short)) {
+            return Settings { n_grows: false, ..fitted };
+        }
+        let n = members.min(USUAL_REPLICAS.into());
+        Settings { n, n_grows: true, r: n / 2 + 1, w: n / 2 + 1, ..fitted }
+    }
+
+    fn has_majorities(&self) -> bool {
+        self.r == self.n / 2 + 1 && self.w == self.r
+    }
+
     /// The settings for `n` replicas, which are no more than before. Majorities stay majorities, and quorums that overlapped still do.
-    pub fn lowered_to(&self, n: u32) -> Settings {
-        let are_majorities = self.r == self.n / 2 + 1 && self.w == self.r;
-        let most = if are_majorities { n / 2 + 1 } else { n };
+    fn lowered_to(&self, n: u32) -> Settings {
+        let most = if self.has_majorities() { n / 2 + 1 } else { n };
         Settings { n, r: self.r.min(most), w: self.w.min(most), ..self.clone() }
     }
 }
@@ -357,6 +376,7 @@ impl Manifest {
             settings: Settings {
                 conflicts: Conflicts::Lww,
                 n: 3,
+                n_grows: false,
                 r: 2,
                 w: 2,
                 sloppy: false,
@@ -426,6 +446,21 @@ mod tests {
         assert!(!tip(9 << 20, 9 << 20).takes_a_piece());
         assert!(!Tip { pieces: PIECES_MAX, ..tip(0, 0) }.takes_a_piece());
         assert!(!Tip { scan_only: true, ..tip(0, 0) }.takes_a_piece());
+    }
+
+    #[test]
+    fn only_default_numbers_follow_the_cluster_of_a_restore() {
+        let sample = Manifest::sample(1, "c", true, &["a"]).keyspaces.remove(0).settings;
+        for ((n, r, w, n_grows), members, expected) in [
+            ((1, 1, 1, true), 5, (3, 2, 2, true)),
+            ((1, 1, 1, false), 5, (1, 1, 1, false)),
+            ((2, 1, 1, true), 2, (2, 1, 1, false)),
+            ((3, 2, 2, false), 2, (2, 2, 2, true)),
+            ((3, 1, 3, false), 2, (2, 1, 2, false)),
+        ] {
+            let new = Settings { n, r, w, n_grows, ..sample.clone() }.for_cluster_of(members);
+            assert_eq!((new.n, new.r, new.w, new.n_grows), expected);
+        }
     }
 
     proptest! {

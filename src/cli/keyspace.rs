@@ -230,7 +230,7 @@ impl CreateArgs {
             let model = find(global, name).await?;
             request.table = schema_like(&model)?.to_json();
             request.conflicts = model.conflicts;
-            request.n = self.n.unwrap_or(model.n);
+            request.n = self.n.unwrap_or(if model.n_grows { 0 } else { model.n });
             request.feed |= model.feed;
         }
         let answer = global
@@ -328,13 +328,10 @@ impl UpdateArgs {
 impl DropArgs {
     async fn run(self, global: &Global) -> CliResult {
         let DropArgs { name, yes, if_version } = self;
-        // A keyspace that is not in the list is no error here: the node's map may be old, or the caller may lack the
-        // right to see it. The requests below report the proper error.
-        let listed = list(global).await?.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
+        let found = find(global, &name).await;
         if !yes {
-            // First the keyspace is looked up. If it does not exist, the user gets the usual error, and no
-            // request to confirm the drop.
-            let found = find(global, &name).await?;
+            // If the keyspace does not exist, the user gets the usual error, and no request to confirm the drop.
+            let found = found?;
             let can_be_restored =
                 |of: &proto::HistoryInfo| of.uses.iter().any(|used_for| used_for != "stream");
             let kept = match found.history.as_ref().is_some_and(can_be_restored) {
@@ -345,7 +342,14 @@ impl DropArgs {
                 "keyspace {name:?} and all its keys would be deleted permanently{kept}; add --yes to confirm"
             )));
         }
-        let request = proto::DropKeyspaceRequest { name, if_version };
+        let listed = match found {
+            Ok(keyspace) => Some(keyspace),
+            // The drop may be stored and wait for nodes, or the caller may lack a right. The node says which.
+            Err(error) if matches!(error.exit, Exit::NotFound | Exit::Denied) => None,
+            Err(error) => return Err(error),
+        };
+        let if_id = listed.as_ref().map(|keyspace| keyspace.id);
+        let request = proto::DropKeyspaceRequest { name, if_version, if_id };
         let answer = global
             .client()?
             .call_cluster(Op::Write, |mut cluster| {
@@ -442,6 +446,7 @@ fn to_json(keyspace: &proto::KeyspaceInfo) -> Value {
         "name": keyspace.name,
         "conflicts": keyspace.conflicts,
         "n": keyspace.n,
+        "n_grows": keyspace.n_grows,
         "r": keyspace.r,
         "w": keyspace.w,
         "sloppy": keyspace.sloppy,
@@ -537,12 +542,13 @@ mod tests {
             quota_bytes: 0,
             quota_used_bytes: 0,
             quota_counting: false,
+            n_grows: false,
         };
         let json = to_json(&keyspace);
         let expected = json!({
             "conflicts": "siblings", "id": 2, "n": 3, "name": "carts", "r": 2, "sloppy": true,
             "ttl_ms": 5_400_000, "w": 2, "audit": "off", "feed": false, "history": null, "restoring": null, "dynamodb": false,
-            "quota_bytes": null, "quota_used_bytes": null, "quota_counting": false,
+            "quota_bytes": null, "quota_used_bytes": null, "quota_counting": false, "n_grows": false,
         });
         assert_eq!(json, expected);
         assert_eq!(

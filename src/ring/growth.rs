@@ -12,6 +12,7 @@
 //!    the nodes' own change gets stuck while something is staged, they abort it.
 //! 4. **The keyspace shrinks again if too few nodes stay,** and keeps as many replicas as it can.
 //! 5. **A number that an operator commits is chosen,** and stays.
+//! 6. **Quorums of two replicas that overlap still do afterwards.** The larger one rises for that.
 //!
 //! Maps below level 16 don't say who chose a number. When the level rises, `default` and the DynamoDB tables
 //! count as unchosen, because these are created without one.
@@ -40,7 +41,16 @@ fn quorum_with(keyspace: &Keyspace, chosen: ChosenQuorums, n: u8) -> Quorum {
         Conflicts::Cas => majority,
         Conflicts::Lww | Conflicts::Siblings => chosen.map_or(majority, |count| count.min(n)),
     };
-    Quorum { n, r: resolve(chosen.r), w: resolve(chosen.w) }
+    let (r, w) = (resolve(chosen.r), resolve(chosen.w));
+    // With one replica any quorums overlap, so that says nothing about what the user needs.
+    let must_overlap = keyspace.n > 1 && keyspace.r + keyspace.w > keyspace.n;
+    if !must_overlap || r + w > n {
+        Quorum { n, r, w }
+    } else if r < w {
+        Quorum { n, r, w: n + 1 - r }
+    } else {
+        Quorum { n, r: n + 1 - w, w }
+    }
 }
 
 impl ClusterMap {
@@ -97,6 +107,11 @@ impl ClusterMap {
         if new.w != old.w {
             chosen.w = Some(new.w);
         }
+    }
+
+    /// Whether the keyspace has fewer than three replicas although nobody has chosen that.
+    pub fn lacks_default_replicas(&self, keyspace: &Keyspace) -> bool {
+        keyspace.n < USUAL_REPLICAS && self.modes.unchosen.contains_key(&keyspace.id)
     }
 
     fn unchosen(&self) -> impl Iterator<Item = (&Keyspace, ChosenQuorums)> {

@@ -63,6 +63,15 @@ pub enum KeyspaceChange {
     Drop(String),
 }
 
+/// What a change may be made to. The default is the keyspace that has the name when the change begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Precondition {
+    /// The cluster map must have this version.
+    pub version: Option<MapVersion>,
+    /// The keyspace must have this id.
+    pub id: Option<KeyspaceId>,
+}
+
 /// What to do next for a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
@@ -78,8 +87,8 @@ pub enum Next {
 pub struct Edit {
     change: KeyspaceChange,
     if_version: Option<MapVersion>,
-    /// The keyspace that an update or a drop found first.
-    target: Option<Keyspace>,
+    /// The keyspace that the user has named by its id, or that an update or a drop found first.
+    target: Option<KeyspaceId>,
     /// The keyspace of a proposal that may have been decided without this node knowing.
     doubt: Option<Keyspace>,
     now: WallMs,
@@ -91,6 +100,11 @@ impl Edit {
     /// version.
     pub fn new(change: KeyspaceChange, if_version: Option<MapVersion>) -> Edit {
         Edit { change, if_version, target: None, doubt: None, now: WallMs(0), is_undrained: false }
+    }
+
+    /// Begins a change that fails unless this precondition holds.
+    pub fn only_if(change: KeyspaceChange, precondition: Precondition) -> Edit {
+        Edit { target: precondition.id, ..Edit::new(change, precondition.version) }
     }
 
     /// The same change, with the time that the map notes for a drop.
@@ -151,13 +165,13 @@ impl Edit {
 
     /// Finds the keyspace that the change is about (invariant 1). `None` if it was dropped in the meantime.
     fn meant(&mut self, map: &ClusterMap, name: &str) -> Result<Option<Keyspace>, KeyspaceError> {
-        match (&self.target, map.keyspace(name).filter(|found| !found.is_internal())) {
+        match (self.target, map.keyspace(name).filter(|found| !found.is_internal())) {
             (None, None) => Err(KeyspaceError::Unknown(name.to_owned())),
             (None, Some(found)) => {
-                self.target = Some(found.clone());
+                self.target = Some(found.id);
                 Ok(Some(found.clone()))
             }
-            (Some(target), found) => Ok(found.filter(|found| found.id == target.id).cloned()),
+            (Some(target), found) => Ok(found.filter(|found| found.id == target).cloned()),
         }
     }
 

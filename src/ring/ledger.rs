@@ -18,7 +18,7 @@ use crate::types::policy::{Conflicts, Keyspace};
 /// The name and the field of the index that finds the records of unfinished transactions.
 pub const UNFINISHED: &str = "unfinished";
 /// The ledger has at least this many replicas if there are enough nodes, like a keyspace with the default settings.
-pub(super) const USUAL_REPLICAS: u8 = 3;
+pub const USUAL_REPLICAS: u8 = 3;
 
 /// The number of replicas that a keyspace has after this change.
 pub(super) fn planned(change: &Change, keyspace: &Keyspace) -> u8 {

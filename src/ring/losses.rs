@@ -204,11 +204,17 @@ impl<'a> Losses<'a> {
 
     /// `harms` must not be empty. The advice is for the first of their keyspaces.
     fn lasting_text(&self, harms: &Harms<'_>) -> String {
-        let Keyspace { name, n, .. } = self.keyspaces(harms)[0];
+        let keyspace @ Keyspace { name, n, .. } = self.keyspaces(harms)[0];
         let majority = n / 2 + 1;
         let nodes = self.map.layout.members.len();
-        let grow = if nodes < ENOUGH { format!("grow to {ENOUGH} nodes, ") } else { String::new() };
-        let raise = format!("{grow}run `quoral cluster replicas {name} {ENOUGH}`, and commit the plan");
+        let by_hand = format!("run `quoral cluster replicas {name} {ENOUGH}`, and commit the plan");
+        let raise = if nodes >= ENOUGH {
+            by_hand
+        } else if self.map.lacks_default_replicas(keyspace) {
+            format!("grow to {ENOUGH} nodes, which gives it {ENOUGH} replicas")
+        } else {
+            format!("grow to {ENOUGH} nodes, {by_hand}")
+        };
         let advice = match (harms.first(), usize::from(*n)) {
             _ if self.map.plans.change.is_some() => "Look again when the cluster change has ended".to_owned(),
             (Some((Loss::Zone(_), _)), _) => {
@@ -311,6 +317,8 @@ mod tests {
                       disk loses data: run `quoral cluster replicas default 3`, and commit the plan";
         assert_eq!(weakness(&grown, "+++"), advice);
         assert!(weakness(&samples::map(1), "+").contains("grow to 3 nodes, run"));
+        let unchosen = samples::map(1).at_level(crate::ring::release::ReleaseLevel::NEWEST);
+        assert!(weakness(&unchosen, "+").ends_with("grow to 3 nodes, which gives it 3 replicas"));
         grown.keyspaces[0].sloppy = true;
         assert_eq!(weakness(&grown, "+++"), advice);
         grown.keyspaces[0].name = "@dropped-1-carts".into();

@@ -86,13 +86,16 @@ fn key() -> Value {
     json!({ "id": { "S": "a" } })
 }
 
+/// Its stream can't be drained meanwhile, which must not keep the drop from being stored.
 #[test]
 fn a_table_is_not_deleted_or_created_again_while_two_owners_may_serve_it() {
     apart!();
     let weather = Weather { latency_min: 5, latency_max: 10, random_order: false, tick_ms: 2 };
     let cluster = &mut Cluster::new(Setup { serves_dynamodb: true, ..Setup::plain(1, &[0; 5], weather) });
     cluster.until_ready(10_000);
-    create_table(cluster);
+    let mut table = table_definition();
+    table["StreamSpecification"] = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
+    done(cluster, "CreateTable", table);
     cluster.cut_off(3);
     cluster.cut_off(4);
     for (operation, body, expected) in [

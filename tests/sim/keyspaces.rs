@@ -47,7 +47,7 @@ async fn update(node: String, request: proto::UpdateKeyspaceRequest) -> Made {
 }
 
 async fn drop_it(node: String, name: &str) -> Made {
-    let request = proto::DropKeyspaceRequest { name: name.into(), if_version: None };
+    let request = proto::DropKeyspaceRequest { name: name.into(), ..Default::default() };
     let answer = ClusterClient::new(channel(&node)).drop_keyspace(request).await?;
     Ok(answer.into_inner().keyspace.expect("an answer has the keyspace"))
 }
@@ -168,6 +168,24 @@ fn a_change_of_a_dropped_keyspace_never_affects_its_successor() {
     let map = one_map(&mut cluster);
     let k = map.keyspace("k").expect("created again");
     assert_eq!((k.id.0, k.r), (new.id, 2));
+}
+
+#[test]
+fn a_drop_that_names_an_id_leaves_a_newer_keyspace_alone() {
+    apart!();
+    let mut cluster = calm(7, 3);
+    cluster.client("late", async {
+        let drop_by_id = async |id| {
+            let request = proto::DropKeyspaceRequest { name: "k".into(), if_version: None, if_id: Some(id) };
+            ClusterClient::new(channel("n3")).drop_keyspace(request).await.map_err(|status| status.code())
+        };
+        let old = create("n1".into(), "k", 2).await.expect("created");
+        drop_it("n1".into(), "k").await.expect("dropped");
+        let new = create("n1".into(), "k", 2).await.expect("created again");
+        assert_eq!(drop_by_id(old.id).await.err(), Some(Code::Aborted));
+        assert_eq!(drop_by_id(new.id).await.err(), None);
+    });
+    cluster.run_clients();
 }
 
 /// Two of five nodes are cut off, and have two replicas of some keys. They would acknowledge puts that are

@@ -205,7 +205,7 @@ fn a_keyspace_can_be_dropped_while_writes_wait_for_its_quota() {
     let mut cluster = cluster_with(CreateKeyspaceRequest::default());
     cluster.client("operator", async {
         tokio::time::sleep(Duration::from_millis(60)).await;
-        let request = proto::DropKeyspaceRequest { name: "logs".into(), if_version: None };
+        let request = proto::DropKeyspaceRequest { name: "logs".into(), ..Default::default() };
         ClusterClient::new(channel("n1")).drop_keyspace(request).await.unwrap();
     });
     let (_, error) = write(&mut cluster, 0..100_000, |number| row(number % 40));
@@ -360,5 +360,13 @@ fn deletes_of_absent_keys_end_at_the_ceiling_and_values_can_still_be_deleted() {
             "{:?}",
             status.quota_notes
         );
+        if conflicts == "lww" {
+            // No read can tell whether the row exists, and that must not fail a write that needs fewer nodes.
+            (1..5).for_each(|node| cluster.cut_off(node));
+            cluster.run_for(5_000);
+            let acks = Some(proto::put_request::Acks::W(1));
+            let alone = proto::PutRequest { acks, sloppy: Some(true), ..row(1) };
+            run(&mut cluster, async { KvClient::new(channel("n1")).put(alone).await }).unwrap();
+        }
     }
 }

@@ -2853,6 +2853,9 @@ pub struct KeyspaceInfo {
     /// Set while that is only an estimate, which may be far too low: after a start, and after the quota was set.
     #[prost(bool, tag = "16")]
     pub quota_counting: bool,
+    /// Set while `n` is below 3 only because the cluster is small. It then rises by itself.
+    #[prost(bool, tag = "17")]
+    pub n_grows: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyspaceRequest {
@@ -2951,6 +2954,10 @@ pub struct DropKeyspaceRequest {
     /// If this is set, the keyspace is dropped only if the cluster map has this version.
     #[prost(uint64, optional, tag = "2")]
     pub if_version: ::core::option::Option<u64>,
+    /// If this is set, the keyspace is dropped only if it has this `KeyspaceInfo.id`. That keeps a request that
+    /// arrives late from dropping a newer keyspace with the same name.
+    #[prost(uint32, optional, tag = "3")]
+    pub if_id: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropKeyspaceResponse {

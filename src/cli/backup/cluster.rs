@@ -331,7 +331,7 @@ impl Cluster {
     }
 
     pub async fn drop_keyspace(&self, name: &str) -> Result<(), CliError> {
-        let request = &proto::DropKeyspaceRequest { name: name.into(), if_version: None };
+        let request = &proto::DropKeyspaceRequest { name: name.into(), ..Default::default() };
         let answer = self
             .client
             .call_cluster(Op::Write, |mut node| async move { node.drop_keyspace(request.clone()).await })

@@ -89,7 +89,7 @@ impl Destination {
         replaces_default: bool,
     ) -> Result<(), CliError> {
         let Some(info) = &self.existing else {
-            self.settings = self.settings.lowered_to(self.settings.n.min(members));
+            self.settings = self.settings.for_cluster_of(members);
             return Ok(());
         };
         let is_like_default =
@@ -215,22 +215,27 @@ impl Destination {
     }
 
     pub async fn close(&self, cluster: &Cluster, source: &Source) -> Result<(), CliError> {
-        let Settings { conflicts, n, r, w, sloppy, ttl_ms, .. } = self.settings;
+        let Settings { conflicts, n, n_grows, r, w, sloppy, ttl_ms, .. } = self.settings;
         let name = self.name.clone();
         let before = self.saved.settings.n;
         match self.state {
             State::Begun | State::Finished => Ok(()),
             State::Missing => {
                 if n != before {
+                    let why = if n < before {
+                        format!("the cluster has {}", count(n.into(), "node", "nodes"))
+                    } else {
+                        "the backup is of a smaller cluster".into()
+                    };
+                    note(format!("restore: {name} gets n = {n} instead of {before}, because {why}"));
+                }
+                // The node takes each number that it gets for a choice, which would not grow.
+                let [n, r, w] = if n_grows { [0; 3] } else { [n, r, w] };
+                if n == 1 && self.settings.table.is_none() {
                     note(format!(
-                        "restore: {name} gets n = {n} instead of {before}, because the cluster has {}",
-                        count(n.into(), "node", "nodes")
+                        "restore: {name} has one replica, as in the backup; `quoral cluster replicas {name} 3` raises that"
                     ));
                 }
-                // The cluster's size has set the number, so nobody has chosen it, and the keyspace may grow.
-                let unless_majority = |count: u32| if count == n / 2 + 1 { 0 } else { count };
-                let grows = n < before && n < 3;
-                let (n, r, w) = if grows { (0, unless_majority(r), unless_majority(w)) } else { (n, r, w) };
                 let restoring = self.restoring.clone();
                 cluster
                     .create(&CreateKeyspaceRequest {

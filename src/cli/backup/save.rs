@@ -58,11 +58,12 @@ enum Outcome {
 impl Saver<'_> {
     pub async fn save(&self, info: &proto::KeyspaceInfo) -> Result<Saved, CliError> {
         let last = self.base.last.get(&info.name).map(|(_, last)| last);
-        let proto::KeyspaceInfo { ref name, n, r, w, sloppy, ttl_ms, feed, .. } = *info;
+        let proto::KeyspaceInfo { ref name, n, n_grows, r, w, sloppy, ttl_ms, feed, .. } = *info;
         let table = Table::from_json(&info.table)?;
         let settings = Settings {
             conflicts: conflicts(info)?,
             n,
+            n_grows,
             r,
             w,
             sloppy,

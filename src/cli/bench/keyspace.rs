@@ -111,7 +111,7 @@ impl BenchKeyspace {
         // client is used instead, because it retries for longer.
         let client = global.access()?.builder().endpoints(&global.endpoints).timeout(CHANGED_WITHIN);
         let client = client.connect_lazy()?;
-        let request = proto::DropKeyspaceRequest { name: self.keyspace.clone(), if_version: None };
+        let request = proto::DropKeyspaceRequest { name: self.keyspace.clone(), ..Default::default() };
         let send = |attempt: quoral_client::Attempt| {
             let request = request.clone();
             async move { attempt.cluster().drop_keyspace(attempt.request(request)).await }

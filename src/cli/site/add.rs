@@ -75,7 +75,7 @@ async fn erase(end: &ClusterEnd, keyspace: &str) -> Result<(), CliError> {
     };
     // The keyspace `default` can be dropped only while it is closed, and an empty one takes its place.
     close("site").await?;
-    let request = &proto::DropKeyspaceRequest { name: keyspace.into(), if_version: None };
+    let request = &proto::DropKeyspaceRequest { name: keyspace.into(), ..Default::default() };
     end.client
         .call_cluster(Op::Write, |mut node| async move { node.drop_keyspace(request.clone()).await })
         .await?;
@@ -85,10 +85,12 @@ async fn erase(end: &ClusterEnd, keyspace: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Creates the keyspace with the settings of `like`. A cluster with fewer than `n` nodes uses its own `n`, `r` and `w`.
+/// Creates the keyspace with the settings of `like`. The cluster uses its own `n`, `r` and `w` if it has fewer
+/// than `n` nodes, or if only the size of the other cluster has set these numbers.
 async fn create(end: &ClusterEnd, like: &proto::KeyspaceInfo, nodes: usize) -> Result<(), CliError> {
     let proto::KeyspaceInfo { name, conflicts, n, r, w, sloppy, ttl_ms, .. } = like.clone();
-    let [n, r, w] = if n as usize <= nodes { [n, r, w] } else { [0; 3] };
+    let has_defaults = like.n_grows && [r, w] == [n / 2 + 1; 2];
+    let [n, r, w] = if n as usize <= nodes && !has_defaults { [n, r, w] } else { [0; 3] };
     let request = &proto::CreateKeyspaceRequest {
         name,
         conflicts,

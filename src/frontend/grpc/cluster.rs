@@ -19,7 +19,7 @@ use crate::api::{
 };
 use crate::proto::{self, cluster_server::Cluster};
 use crate::report::top;
-use crate::ring::keyspaces::KeyspaceChange;
+use crate::ring::keyspaces::{KeyspaceChange, Precondition};
 use crate::ring::layout::ClusterMap;
 use crate::ring::losses::{Stop, Survival};
 use crate::ring::served::Served;
@@ -27,7 +27,7 @@ use crate::ring::sites::Site;
 use crate::security::login::{Caller, Need};
 use crate::telemetry::workers::Work;
 use crate::types::error::{Cause, Failure, Invalid, quoted};
-use crate::types::ids::MapVersion;
+use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::index::Build;
 use crate::types::key::Key;
 use crate::types::policy::Keyspace;
@@ -367,10 +367,10 @@ impl<H: ClusterHandler + HistoryHandler> Cluster for ClusterService<H> {
     ) -> Result<Response<proto::UpdateKeyspaceResponse>, Status> {
         let (call, message) = split(request)?;
         let by = self.admin(&call.caller, "update keyspace")?;
-        let if_version = message.if_version.map(MapVersion);
+        let precondition = Precondition { version: message.if_version.map(MapVersion), id: None };
         let change = convert::keyspace_update(message, self.now());
         let change = change.map_err(convert::invalid)?;
-        let changed = self.node.change_keyspace(by, change, if_version).await;
+        let changed = self.node.change_keyspace(by, change, precondition).await;
         let (keyspace, map_version) = changed.map_err(change_status)?;
         let keyspace = Some(self.keyspace_info(&self.node.map(), &keyspace));
         Ok(Response::new(proto::UpdateKeyspaceResponse { keyspace, map_version }))
@@ -380,12 +380,12 @@ impl<H: ClusterHandler + HistoryHandler> Cluster for ClusterService<H> {
         &self,
         request: Request<proto::DropKeyspaceRequest>,
     ) -> Result<Response<proto::DropKeyspaceResponse>, Status> {
-        let (call, proto::DropKeyspaceRequest { name, if_version }) = split(request)?;
+        let (call, proto::DropKeyspaceRequest { name, if_version, if_id }) = split(request)?;
         let by = self.admin(&call.caller, "drop keyspace")?;
         let named = check_long_name("name", &name);
         named.map_err(convert::invalid)?;
-        let dropped =
-            self.node.change_keyspace(by, KeyspaceChange::Drop(name), if_version.map(MapVersion)).await;
+        let precondition = Precondition { version: if_version.map(MapVersion), id: if_id.map(KeyspaceId) };
+        let dropped = self.node.change_keyspace(by, KeyspaceChange::Drop(name), precondition).await;
         let (keyspace, map_version) = dropped.map_err(change_status)?;
         let keyspace = Some(self.keyspace_info(&self.node.map(), &keyspace));
         Ok(Response::new(proto::DropKeyspaceResponse { keyspace, map_version }))

@@ -195,6 +195,7 @@ pub fn keyspace_info(map: &ClusterMap, keyspace: &Keyspace) -> proto::KeyspaceIn
         quota_bytes: map.modes.quotas.get(&keyspace.id).copied().unwrap_or(0),
         quota_used_bytes: 0,
         quota_counting: false,
+        n_grows: map.lacks_default_replicas(keyspace),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::net::transport::BoxFuture;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::requests::query::based_on;
 use crate::replica::index::ListEntries;
-use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
+use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate, Precondition};
 use crate::ring::layout::{ClusterMap, Member};
 use crate::ring::modes::IndexChange;
 use crate::rpc::messages::index::ListBuilds;
@@ -108,8 +108,9 @@ impl IndexHandler for NodeService {
             let by = self.guard.admin(caller, what).map_err(ChangeKeyspaceError::Failed)?;
             check(keyspace, &change).map_err(ChangeKeyspaceError::Invalid)?;
             let update = KeyspaceUpdate { index: Some(change), ..KeyspaceUpdate::default() };
-            let (_, version) =
-                self.change_keyspace(by, KeyspaceChange::Update(keyspace.into(), update), None).await?;
+            let (_, version) = self
+                .change_keyspace(by, KeyspaceChange::Update(keyspace.into(), update), Precondition::default())
+                .await?;
             // Each node that answers has fetched the map, so the client can go on through any of them.
             self.builds(&self.maps.current()).await;
             Ok(version)

@@ -29,7 +29,7 @@ use crate::node::cluster::decrees::{ChangeError, EditFailure, decided_but};
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::peers::last_contact;
 use crate::node::peers::links::Contact;
-use crate::ring::keyspaces::{Edit, KeyspaceChange, Next};
+use crate::ring::keyspaces::{Edit, KeyspaceChange, Next, Precondition};
 use crate::ring::layout::{ClusterMap, KeyspaceError, Member, NewKeyspace};
 use crate::ring::losses::Losses;
 use crate::ring::preflist::{is_home, preference_list, with_same_homes};
@@ -477,20 +477,20 @@ impl ClusterHandler for NodeService {
         &self,
         by: AsAdmin,
         change: KeyspaceChange,
-        if_version: Option<MapVersion>,
+        precondition: Precondition,
     ) -> BoxFuture<'_, Result<(Keyspace, u64), ChangeKeyspaceError>> {
         let (name, detail) = describe_keyspace_change(&change);
         audited(by.begin(Some(name), detail), async move {
             let _admitted = self.coordinator.admission.admit(0).map_err(ChangeKeyspaceError::Failed)?;
             // A repeat of a drop that still waits gets the same answer, and not that the keyspace is gone.
             self.await_drop(&change).await?;
-            let mut edit = Edit::new(change.clone(), if_version);
+            let mut edit = Edit::only_if(change.clone(), precondition);
             let links = &self.coordinator.links;
             let by_own_map = edit.next(&self.maps.current());
             match by_own_map {
                 // A program that sets up its keyspaces at each start must also start beside a minority.
                 Ok(Next::Done(..)) => _ = self.maps.catch_up(links).await,
-                Err(KeyspaceError::Unknown(_) | KeyspaceError::Index(_)) => {
+                Err(KeyspaceError::Unknown(_) | KeyspaceError::Replaced(_) | KeyspaceError::Index(_)) => {
                     self.maps.catch_up(links).await.map_err(ChangeKeyspaceError::Failed)?;
                 }
                 Ok(Next::Propose(..)) | Err(_) => {}

@@ -10,7 +10,7 @@ use crate::api::{ChangeKeyspaceError, ClusterHandler as _, SiteHandler};
 use crate::feed::mirror::time_for_import;
 use crate::net::transport::BoxFuture;
 use crate::node::host::tasks::spawn_boxed;
-use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
+use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate, Precondition};
 use crate::ring::layout::ClusterMap;
 use crate::ring::modes::ModesUpdate;
 use crate::ring::route::Route;
@@ -69,7 +69,10 @@ impl SiteHandler for NodeService {
                 modes.feed = Some(true);
             }
             let update = KeyspaceUpdate { site: Some(change), modes, ..KeyspaceUpdate::default() };
-            Ok(self.change_keyspace(by, KeyspaceChange::Update(keyspace, update), None).await?.1)
+            Ok(self
+                .change_keyspace(by, KeyspaceChange::Update(keyspace, update), Precondition::default())
+                .await?
+                .1)
         })
     }
 

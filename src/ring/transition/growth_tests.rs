@@ -79,7 +79,7 @@ fn an_update_chooses_a_quorum_and_a_commit_chooses_the_number() {
     let update = KeyspaceUpdate { r: Some(1), w: Some(2), ..KeyspaceUpdate::default() };
     let two =
         changed(&boot(2).at_level(ReleaseLevel::NEWEST), KeyspaceChange::Update("default".into(), update));
-    assert_eq!(numbers(&joined(&two, &[3]), "default"), [3, 1, 2]);
+    assert_eq!(numbers(&joined(&two, &[3]), "default"), [3, 1, 3]);
 
     let one = StagedChange::Replicas(KeyspaceId(1), Quorum { n: 1, r: 1, w: 1 });
     let chosen = made(&without_growth(), [one], &KnownDisks::default());
@@ -147,4 +147,15 @@ fn a_ledger_that_was_created_during_growth_follows_by_itself() {
     assert_eq!((numbers(&grown, "default"), numbers(&grown, "@transactions")), ([3, 2, 2], [1, 1, 1]));
     let followed = run(by_itself(&grown, &[], &disks).expect("a commit"), &[]).0;
     assert_eq!(numbers(&followed, "@transactions"), [3, 2, 2]);
+}
+
+#[test]
+fn quorums_that_overlap_on_two_nodes_still_do_on_three() {
+    for (r, w, expected) in
+        [(Some(1), None, [3, 1, 3]), (None, Some(1), [3, 3, 1]), (Some(1), Some(1), [3, 1, 1])]
+    {
+        let spec = NewKeyspace { r, w, ..NewKeyspace::with_defaults("k", Conflicts::Lww) };
+        let two = boot(2).at_level(ReleaseLevel::NEWEST).with_keyspace(spec).expect("valid");
+        assert_eq!(numbers(&joined(&two, &[3]), "k"), expected);
+    }
 }

@@ -100,3 +100,22 @@ fn a_return_to_a_snapshot_begins_a_new_chain() {
         assert_same(&content(&place, "copy"), &content(&place, "default"));
     }
 }
+
+#[test]
+#[ignore = "CI runs it: ./check tests"]
+fn a_restore_from_one_node_keeps_one_replica_only_if_that_was_chosen() {
+    let mut place = Place::folder();
+    let _small = start(&mut place, 1);
+    place.all(&["keyspace create carts", "keyspace create cache --n 1", "put a 1 --keyspace carts"]);
+    place.all(&["backup create PLACE", "backup restore PLACE --keyspace carts --as copy"]);
+    assert_eq!(place.json("keyspace show copy")["n_grows"], true);
+
+    let _large = start(&mut place, 3);
+    place.says(0, "backup restore PLACE", "carts gets n = 3 instead of 1");
+    let numbers = |name: &str| {
+        let shown = place.json(&format!("keyspace show {name}"));
+        ["n", "r", "w"].map(|field| shown[field].as_u64().expect("a number"))
+    };
+    assert_eq!([numbers("carts"), numbers("cache")], [[3, 2, 2], [1, 1, 1]]);
+    place.says(0, "get a --keyspace carts --r all", "1");
+}

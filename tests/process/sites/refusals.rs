@@ -194,3 +194,12 @@ async fn a_mirror_outlives_an_empty_file_and_the_end_of_one_link_and_finds_a_new
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "CI runs it: ./check tests"]
+async fn a_site_of_one_node_does_not_pass_its_single_replica_on() {
+    let (eu, us) = (Site::start("eu", 0xa1, 1).await, Site::start("us", 0xb1, 3).await);
+    eu.create_keyspaces();
+    eu.add(&us, &format!("--at {}", us.address()));
+    assert_eq!(us.shell.json("keyspace show lww")["n"], 3);
+}

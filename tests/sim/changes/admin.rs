@@ -40,7 +40,7 @@ pub async fn create(channel: Channel, name: &str, shards: u32) -> Result<(), Sta
 }
 
 pub async fn drop_keyspace(channel: Channel, name: &str) -> Result<(), Status> {
-    let request = proto::DropKeyspaceRequest { name: name.into(), if_version: None };
+    let request = proto::DropKeyspaceRequest { name: name.into(), ..Default::default() };
     ClusterClient::new(channel).drop_keyspace(request).await.map(drop)
 }
 

@@ -91,7 +91,7 @@ async fn read_before_and_after_a_drop() {
     );
 
     cluster
-        .drop_keyspace(by(ADMIN, proto::DropKeyspaceRequest { name: name(), if_version: None }))
+        .drop_keyspace(by(ADMIN, proto::DropKeyspaceRequest { name: name(), ..Default::default() }))
         .await
         .unwrap();
     let create = proto::CreateKeyspaceRequest { name: name(), conflicts: "cas".into(), ..Default::default() };

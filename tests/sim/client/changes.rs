@@ -79,7 +79,7 @@ impl Client {
                 Ok(cluster.update_keyspace(request).await?.into_inner().keyspace)
             }
             ChangeKind::Drop => {
-                let request = proto::DropKeyspaceRequest { name, if_version: None };
+                let request = proto::DropKeyspaceRequest { name, ..Default::default() };
                 Ok(cluster.drop_keyspace(request).await?.into_inner().keyspace)
             }
         }

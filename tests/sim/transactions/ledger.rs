@@ -69,7 +69,7 @@ fn a_request_id_is_free_again_when_its_keyspace_was_dropped() {
     stage.operator.run(&mut stage.cluster, async {
         let mut cluster = ClusterClient::new(channel("n1"));
         cluster
-            .drop_keyspace(proto::DropKeyspaceRequest { name: KEYSPACE.into(), if_version: None })
+            .drop_keyspace(proto::DropKeyspaceRequest { name: KEYSPACE.into(), ..Default::default() })
             .await
             .unwrap();
         let request = proto::CreateKeyspaceRequest {

@@ -104,7 +104,7 @@ fn the_job_applies_a_committed_transaction_although_one_of_its_keyspaces_is_drop
         let other = TransactAction { keyspace: OTHER_KEYSPACE.into(), ..put("c", 1, 0) };
         let actions = vec![other, put(KEYS[0], 1, 0), put(KEYS[1], 1, 0)];
         script.strand(Request::Transact { actions, id: [1; 16] }, Moment::Committed);
-        let request = proto::DropKeyspaceRequest { name: OTHER_KEYSPACE.into(), if_version: None };
+        let request = proto::DropKeyspaceRequest { name: OTHER_KEYSPACE.into(), ..Default::default() };
         script.run(async { ClusterClient::new(channel(WITNESS_NAME)).drop_keyspace(request).await }).unwrap();
         assert_eq!(script.holds(), 2, "the keyspace was dropped before the job came");
         script.wait_for_job();

@@ -3634,6 +3634,8 @@ type KeyspaceInfo struct {
 	QuotaUsedBytes uint64 `protobuf:"varint,15,opt,name=quota_used_bytes,json=quotaUsedBytes,proto3" json:"quota_used_bytes,omitempty"`
 	// Set while that is only an estimate, which may be far too low: after a start, and after the quota was set.
 	QuotaCounting bool `protobuf:"varint,16,opt,name=quota_counting,json=quotaCounting,proto3" json:"quota_counting,omitempty"`
+	// Set while `n` is below 3 only because the cluster is small. It then rises by itself.
+	NGrows        bool `protobuf:"varint,17,opt,name=n_grows,json=nGrows,proto3" json:"n_grows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3776,6 +3778,13 @@ func (x *KeyspaceInfo) GetQuotaUsedBytes() uint64 {
 func (x *KeyspaceInfo) GetQuotaCounting() bool {
 	if x != nil {
 		return x.QuotaCounting
+	}
+	return false
+}
+
+func (x *KeyspaceInfo) GetNGrows() bool {
+	if x != nil {
+		return x.NGrows
 	}
 	return false
 }
@@ -4186,7 +4195,10 @@ type DropKeyspaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// If this is set, the keyspace is dropped only if the cluster map has this version.
-	IfVersion     *uint64 `protobuf:"varint,2,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
+	IfVersion *uint64 `protobuf:"varint,2,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
+	// If this is set, the keyspace is dropped only if it has this `KeyspaceInfo.id`. That keeps a request that
+	// arrives late from dropping a newer keyspace with the same name.
+	IfId          *uint32 `protobuf:"varint,3,opt,name=if_id,json=ifId,proto3,oneof" json:"if_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4231,6 +4243,13 @@ func (x *DropKeyspaceRequest) GetName() string {
 func (x *DropKeyspaceRequest) GetIfVersion() uint64 {
 	if x != nil && x.IfVersion != nil {
 		return *x.IfVersion
+	}
+	return 0
+}
+
+func (x *DropKeyspaceRequest) GetIfId() uint32 {
+	if x != nil && x.IfId != nil {
+		return *x.IfId
 	}
 	return 0
 }
@@ -6380,7 +6399,7 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x17.quoral.v1.LayoutMemberR\amembers\x12:\n" +
 	"\n" +
 	"partitions\x18\x05 \x03(\v2\x1a.quoral.v1.PartitionOwnersR\n" +
-	"partitions\"\xab\x03\n" +
+	"partitions\"\xc4\x03\n" +
 	"\fKeyspaceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -6399,7 +6418,8 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\vquota_bytes\x18\x0e \x01(\x04R\n" +
 	"quotaBytes\x12(\n" +
 	"\x10quota_used_bytes\x18\x0f \x01(\x04R\x0equotaUsedBytes\x12%\n" +
-	"\x0equota_counting\x18\x10 \x01(\bR\rquotaCounting\"\xcc\x02\n" +
+	"\x0equota_counting\x18\x10 \x01(\bR\rquotaCounting\x12\x17\n" +
+	"\an_grows\x18\x11 \x01(\bR\x06nGrows\"\xcc\x02\n" +
 	"\x15CreateKeyspaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tconflicts\x18\x02 \x01(\tR\tconflicts\x12\f\n" +
@@ -6454,12 +6474,14 @@ const file_quoral_v1_cluster_proto_rawDesc = "" +
 	"\x16UpdateKeyspaceResponse\x123\n" +
 	"\bkeyspace\x18\x01 \x01(\v2\x17.quoral.v1.KeyspaceInfoR\bkeyspace\x12\x1f\n" +
 	"\vmap_version\x18\x02 \x01(\x04R\n" +
-	"mapVersion\"\\\n" +
+	"mapVersion\"\x80\x01\n" +
 	"\x13DropKeyspaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\"\n" +
 	"\n" +
-	"if_version\x18\x02 \x01(\x04H\x00R\tifVersion\x88\x01\x01B\r\n" +
-	"\v_if_version\"l\n" +
+	"if_version\x18\x02 \x01(\x04H\x00R\tifVersion\x88\x01\x01\x12\x18\n" +
+	"\x05if_id\x18\x03 \x01(\rH\x01R\x04ifId\x88\x01\x01B\r\n" +
+	"\v_if_versionB\b\n" +
+	"\x06_if_id\"l\n" +
 	"\x14DropKeyspaceResponse\x123\n" +
 	"\bkeyspace\x18\x01 \x01(\v2\x17.quoral.v1.KeyspaceInfoR\bkeyspace\x12\x1f\n" +
 	"\vmap_version\x18\x02 \x01(\x04R\n" +

@@ -16,7 +16,7 @@ use crate::dynamodb::table::Table;
 use crate::frontend::dynamodb::answer::Answer;
 use crate::frontend::dynamodb::call::{Call, KnownTable};
 use crate::frontend::dynamodb::error::{ApiError, ErrorType};
-use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate};
+use crate::ring::keyspaces::{KeyspaceChange, KeyspaceUpdate, Precondition};
 use crate::ring::modes::ModesUpdate;
 use crate::ring::notices::Confirmed;
 
@@ -74,7 +74,8 @@ async fn decide(
                 && uses.is_none_or(|uses| uses.is_made(log))
                 && map.check_drop_heard(name, &Confirmed::new()).is_ok()
         };
-        match call.node.change_keyspace(call.admin()?, change, Some(before.map.version)).await {
+        let precondition = Precondition { version: Some(before.map.version), id: None };
+        match call.node.change_keyspace(call.admin()?, change, precondition).await {
             Ok(_) => {}
             Err(ChangeKeyspaceError::Conflict(_) | ChangeKeyspaceError::Unknown(_)) => continue,
             Err(ChangeKeyspaceError::Invalid(invalid)) => return Err(invalid.into()),

@@ -616,7 +616,7 @@ class LayoutResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., map_version: _Optional[int] = ..., layout_version: _Optional[int] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., partitions: _Optional[_Iterable[_Union[PartitionOwners, _Mapping]]] = ...) -> None: ...
 
 class KeyspaceInfo(_message.Message):
-    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring", "table", "history", "quota_bytes", "quota_used_bytes", "quota_counting")
+    __slots__ = ("id", "name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "audit", "feed", "restoring", "table", "history", "quota_bytes", "quota_used_bytes", "quota_counting", "n_grows")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFLICTS_FIELD_NUMBER: _ClassVar[int]
@@ -633,6 +633,7 @@ class KeyspaceInfo(_message.Message):
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     QUOTA_USED_BYTES_FIELD_NUMBER: _ClassVar[int]
     QUOTA_COUNTING_FIELD_NUMBER: _ClassVar[int]
+    N_GROWS_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     conflicts: str
@@ -649,7 +650,8 @@ class KeyspaceInfo(_message.Message):
     quota_bytes: int
     quota_used_bytes: int
     quota_counting: bool
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ..., history: _Optional[_Union[HistoryInfo, _Mapping]] = ..., quota_bytes: _Optional[int] = ..., quota_used_bytes: _Optional[int] = ..., quota_counting: bool = ...) -> None: ...
+    n_grows: bool
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., conflicts: _Optional[str] = ..., n: _Optional[int] = ..., r: _Optional[int] = ..., w: _Optional[int] = ..., sloppy: bool = ..., ttl_ms: _Optional[int] = ..., audit: _Optional[str] = ..., feed: bool = ..., restoring: _Optional[str] = ..., table: _Optional[str] = ..., history: _Optional[_Union[HistoryInfo, _Mapping]] = ..., quota_bytes: _Optional[int] = ..., quota_used_bytes: _Optional[int] = ..., quota_counting: bool = ..., n_grows: bool = ...) -> None: ...
 
 class CreateKeyspaceRequest(_message.Message):
     __slots__ = ("name", "conflicts", "n", "r", "w", "sloppy", "ttl_ms", "feed", "restoring", "table", "history", "history_shards", "quota_bytes")
@@ -728,12 +730,14 @@ class UpdateKeyspaceResponse(_message.Message):
     def __init__(self, keyspace: _Optional[_Union[KeyspaceInfo, _Mapping]] = ..., map_version: _Optional[int] = ...) -> None: ...
 
 class DropKeyspaceRequest(_message.Message):
-    __slots__ = ("name", "if_version")
+    __slots__ = ("name", "if_version", "if_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
+    IF_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     if_version: int
-    def __init__(self, name: _Optional[str] = ..., if_version: _Optional[int] = ...) -> None: ...
+    if_id: int
+    def __init__(self, name: _Optional[str] = ..., if_version: _Optional[int] = ..., if_id: _Optional[int] = ...) -> None: ...
 
 class DropKeyspaceResponse(_message.Message):
     __slots__ = ("keyspace", "map_version")
