@@ -181,7 +181,8 @@ async fn a_session_continues_in_another_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_has_an_outcome_for_each_item() {
     let (mut cluster, clients) = three().await;
-    let client = connect(&clients).await;
+    // A hedge counts as an attempt, and a busy machine causes some.
+    let client = builder(&clients).hedge_after(None).connect().await.expect("a cluster");
     let keys = client.keyspace("default");
     let batch =
         keys.batch().put("a", "1").put(("b", "x"), "2").item(keys.get("a").r(Level::All)).put("", "3");

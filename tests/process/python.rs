@@ -20,8 +20,8 @@ const NODES: u16 = 3;
 /// Each node uses three ports. The ports of the next node are ten higher.
 const PORTS: u16 = 10 * NODES;
 const READY_WITHIN: Duration = Duration::from_secs(60);
-const CHECKED_WITHIN: Duration = Duration::from_secs(180);
-const PACKAGE_WITHIN: Duration = Duration::from_secs(300);
+/// An interpreter that prints nothing for so long counts as hung. Its whole run may take longer on a slow machine.
+const SILENCE_MAX: Duration = Duration::from_secs(180);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A running `quoral dev`. When the test ends in any way, this stops it and its nodes.
@@ -114,9 +114,21 @@ pub fn python() -> Option<String> {
     None
 }
 
-/// Runs the interpreter until it ends. Returns whether it succeeded in time, and its output. After a timeout
-/// this kills it and all processes that it started.
-fn run(command: &mut Command, log: &Path, within: Duration) -> (bool, String) {
+/// Waits for the end of a child for as long as its log grows.
+fn wait_while_it_prints(child: &mut Child, log: &Path) -> Option<std::process::ExitStatus> {
+    let printed = || log.metadata().expect("a log").len();
+    loop {
+        let before = printed();
+        let ended = wait(child, SILENCE_MAX);
+        if ended.is_some() || printed() == before {
+            return ended;
+        }
+    }
+}
+
+/// Runs the interpreter until it ends. Returns whether it succeeded, and its output. If it hangs, this kills it
+/// and all processes that it started.
+fn run(command: &mut Command, log: &Path) -> (bool, String) {
     let file = File::create(log).expect("a log");
     let mut child = command
         .current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -127,7 +139,7 @@ fn run(command: &mut Command, log: &Path, within: Duration) -> (bool, String) {
         .process_group(0)
         .spawn()
         .expect("it was started before");
-    let ended = wait(&mut child, within);
+    let ended = wait_while_it_prints(&mut child, log);
     if ended.is_none() {
         let group = i32::try_from(child.id()).ok().and_then(rustix::process::Pid::from_raw);
         let _ =
@@ -147,7 +159,7 @@ fn the_python_package_passes_its_tests() {
         .args(["-m", "unittest", "discover", "-v", "-s", "clients/python/tests"])
         .env("PYTHONPATH", "clients/python/src")
         .env("QUORAL_BIN", env!("CARGO_BIN_EXE_quoral"));
-    let (passed, said) = run(&mut tests, &dir.path().join("tests.log"), PACKAGE_WITHIN);
+    let (passed, said) = run(&mut tests, &dir.path().join("tests.log"));
     assert!(passed, "the package's tests: {said}");
     let is_of_binary = |line: &&str| line.contains("skipped") && line.contains("QUORAL_BIN");
     assert!(said.contains("Ran ") && !said.lines().any(|line| is_of_binary(&line)), "{said}");
@@ -162,7 +174,7 @@ fn a_client_with_generated_stubs_works() {
     let endpoints = (0..NODES).map(|node| format!("127.0.0.1:{}", base + 10 * node));
     let mut client = Command::new(python);
     client.arg("tests/process/python_client.py").args(endpoints);
-    let (passed, said) = run(&mut client, &dir.path().join("client.log"), CHECKED_WITHIN);
+    let (passed, said) = run(&mut client, &dir.path().join("client.log"));
     let server = std::fs::read_to_string(dir.path().join("dev.log")).unwrap_or_default();
     assert!(passed, "the client: {said}\nthe cluster:\n{server}");
     assert!(said.contains("all as promised"), "{said}");

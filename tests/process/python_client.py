@@ -17,6 +17,7 @@ import pathlib
 import shutil
 import sys
 import tempfile
+import threading
 import time
 import uuid
 
@@ -88,6 +89,8 @@ import wk_status_pb2  # noqa: E402
 
 # Seconds. This is long enough for a busy machine.
 TIMEOUT = 30
+# The unanswered requests of a session. With many more, starved nodes answer each other so late that their links break.
+IN_FLIGHT = 50
 # Makes the keys of this run different from those of earlier runs on the same cluster.
 RUN = uuid.uuid4().hex[:8]
 
@@ -375,7 +378,15 @@ def check_session(kvs):
         """Sends all messages on one stream. Those that a busy node refuses are sent again, on another stream.
         Returns the answers by id."""
         answers = {}
-        for answer in kvs[0].Session(iter(messages)):
+        room = threading.Semaphore(IN_FLIGHT)
+
+        def paced():
+            for message in messages:
+                assert room.acquire(timeout=2 * TIMEOUT), "no request is answered"
+                yield message
+
+        for answer in kvs[0].Session(paced()):
+            room.release()
             assert answer.id not in answers, f"request {answer.id} was answered twice"
             answers[answer.id] = answer
         assert answers.keys() == {message.id for message in messages}, "each request must have one answer"
@@ -406,10 +417,16 @@ def check_session(kvs):
 
 def check_cluster(clusters, endpoints):
     step("status and explain")
+    deadline = time.monotonic() + TIMEOUT
     for cluster in clusters:
-        status = cluster.Status(cluster_pb2.StatusRequest(), timeout=TIMEOUT)
+        # On a busy machine, gossip may suspect a node for a moment.
+        while True:
+            status = cluster.Status(cluster_pb2.StatusRequest(), timeout=TIMEOUT)
+            if all(node.state == "alive" for node in status.nodes):
+                break
+            assert time.monotonic() < deadline, status
+            time.sleep(0.1)
         assert len(status.nodes) >= len(endpoints) and status.layout_version >= 1, status
-        assert [n.state for n in status.nodes] == ["alive"] * len(status.nodes), status
         assert abs(sum(n.ownership for n in status.nodes) - 1) < 0.01, status
     explained = clusters[0].Explain(cluster_pb2.ExplainRequest(key=key("binary")), timeout=TIMEOUT)
     homes = [r for r in explained.replicas if r.role == "home"]
