@@ -48,7 +48,7 @@ fn seeds() {
     apart!();
     match crate::seeds() {
         Some(seeds) => crate::cas::play_each(TEST, seeds, run::draw, run::run),
-        None => play_apart(effort(2..3, 0..4)),
+        None => play_apart(effort(2..4, 0..4)),
     }
 }
 
