@@ -191,7 +191,7 @@ describe("the page", { concurrency: 2 }, () => {
     const [, earliest] = (await page.innerText("#keyspace-list")).match(/(\S+Z) to now/) ?? [];
     assert.ok(Math.abs(Date.now() - Date.parse(earliest ?? "")) < 600_000, `shop is restorable from ${earliest}`);
     await sees(page, "#keyspace-list tr", /^late.*–\s*enabling$/);
-    await sees(page, "#keyspace-list", "Histories keep changes for 24 h");
+    await sees(page, "#keyspace-list", "Histories keep changes for 2 days");
     assert.doesNotMatch(await page.innerText("#keyspace-list"), /@history/);
     await isReadable(page, "histories");
   });
