@@ -181,7 +181,7 @@ async fn a_session_continues_in_another_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_has_an_outcome_for_each_item() {
     let (mut cluster, clients) = three().await;
-    // A hedge counts as an attempt, and a busy machine causes some.
+    // This test counts attempts. So the client must not send a slow request to a second node (a hedge).
     let client = builder(&clients).hedge_after(None).connect().await.expect("a cluster");
     let keys = client.keyspace("default");
     let batch =

@@ -20,7 +20,8 @@ const NODES: u16 = 3;
 /// Each node uses three ports. The ports of the next node are ten higher.
 const PORTS: u16 = 10 * NODES;
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// An interpreter that prints nothing for so long counts as hung. Its whole run may take longer on a slow machine.
+/// Python is killed if it prints nothing for this time. Its total time has no limit, because machines differ
+/// in speed.
 const SILENCE_MAX: Duration = Duration::from_secs(180);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -114,7 +115,7 @@ pub fn python() -> Option<String> {
     None
 }
 
-/// Waits for the end of a child for as long as its log grows.
+/// Waits until a process exits. Returns `None` if the process adds nothing to its log for `SILENCE_MAX`.
 fn wait_while_it_prints(child: &mut Child, log: &Path) -> Option<std::process::ExitStatus> {
     let printed = || log.metadata().expect("a log").len();
     loop {
@@ -126,8 +127,8 @@ fn wait_while_it_prints(child: &mut Child, log: &Path) -> Option<std::process::E
     }
 }
 
-/// Runs the interpreter until it ends. Returns whether it succeeded, and its output. If it hangs, this kills it
-/// and all processes that it started.
+/// Runs Python, and returns whether it succeeded and what it printed. If Python hangs, it is killed together
+/// with all processes that it started.
 fn run(command: &mut Command, log: &Path) -> (bool, String) {
     let file = File::create(log).expect("a log");
     let mut child = command

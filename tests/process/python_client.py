@@ -89,7 +89,8 @@ import wk_status_pb2  # noqa: E402
 
 # Seconds. This is long enough for a busy machine.
 TIMEOUT = 30
-# The unanswered requests of a session. With many more, starved nodes answer each other so late that their links break.
+# The most requests that wait for an answer on one stream. With thousands, nodes that get little CPU time answer
+# each other too late, and puts fail. session_stream.rs tests such large numbers.
 IN_FLIGHT = 50
 # Makes the keys of this run different from those of earlier runs on the same cluster.
 RUN = uuid.uuid4().hex[:8]
