@@ -42,7 +42,7 @@ keeps_a_member() {
 # Takes the revision, and the part of the hook's log that tells its values.
 refuses_rollback() {
   helm_refuses quoral-rollback rollback quoral "$1"
-  await prints "$2" kubectl logs quoral-rollback
+  await prints "$2" kubectl logs quoral-rollback --all-containers
   kubectl delete secret --selector owner=helm,name=quoral,status=pending-rollback >/dev/null
 }
 
