@@ -84,6 +84,7 @@ impl ServeArgs {
                     log.finish(None);
                     CliError::io("starting again", &execute_again())
                 }
+                StartError::Exposed | StartError::Locked => misconfigured(error.to_string()),
                 error => CliError::error(error.to_string()),
             })
         });
@@ -97,7 +98,7 @@ impl ServeArgs {
             && !global.json()
         {
             log.finish(Some(&error.to_string()));
-            return Err(CliError::error(""));
+            return Err(CliError::new(error.exit, ""));
         }
         log.finish(None);
         ended.map(|()| Exit::Done)

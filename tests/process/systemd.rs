@@ -89,6 +89,16 @@ fn a_start_that_fails_says_why_as_an_error() {
 }
 
 #[test]
+fn a_node_that_would_be_open_to_the_network_is_not_restarted_in_vain() {
+    let mut cluster = Cluster::made(1);
+    let node = &mut cluster.nodes[0];
+    let text = std::fs::read_to_string(&node.config).expect("a configuration");
+    std::fs::write(&node.config, text.replace("http = \"127.0.0.1", "http = \"0.0.0.0")).expect("written");
+    Systemd::start(node).hear_until("security.key_file");
+    assert_eq!(exit_code(node), Some(78));
+}
+
+#[test]
 fn mistakes_in_the_configuration_have_their_own_exit_code_only_under_systemd() {
     let mut cluster = Cluster::made(1);
     let bootstrap = cluster.bootstrap();
