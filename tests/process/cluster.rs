@@ -231,6 +231,15 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        if std::thread::panicking() && self.child.is_some() {
+            // The harness prints this beside the failure, while the log below lands among the output of other tests.
+            match self.ended(Duration::ZERO) {
+                Some(status) => {
+                    eprintln!("{} has ended by itself ({status}):\n{}", self.name, self.log_tail(3))
+                }
+                None => eprintln!("{} runs, and its log ends with:\n{}", self.name, self.log_tail(3)),
+            }
+        }
         self.kill();
         if std::thread::panicking() {
             // This writes to stderr directly, because the test harness may drop the output of `eprintln` from
