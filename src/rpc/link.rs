@@ -63,6 +63,8 @@ use crate::version::hlc::Stamp;
 
 /// No request in a frame has more bytes than this besides its key and its value.
 const ENTRY_BYTES: usize = 192;
+/// How long a node waits for the answer to its greeting, and for the start of a stream. A greeting may need a sync.
+const OPEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why the link has refused a request. The other node has surely not seen it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -473,7 +475,7 @@ impl PeerLink {
             epoch,
             has_checksums,
         );
-        let mut answers = client.exchange(stream).await.map_err(|s| LinkError::broken(&s))?.into_inner();
+        let mut answers = answer_to(client.exchange(stream)).await?;
         introduction.welcomed(welcome.node, &welcome);
         self.set_up();
         // This asks the node whether it is there, so that it is known from the beginning how far away it is.
@@ -506,10 +508,19 @@ fn client(channel: Channel) -> PeerClient<MapRequest<Channel, Shrink>> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
+/// Waits for the answer to a call that opens a link. Pings find a dead connection, but hyper can lose a call that
+/// is made just as its connection closes (its issue 4122), and the link would then never come up.
+async fn answer_to<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, LinkError> {
+    match tokio::time::timeout(OPEN_WITHIN, call).await {
+        Ok(Ok(answer)) => Ok(answer.into_inner()),
+        Ok(Err(status)) => Err(LinkError::broken(&status)),
+        Err(_) => Err(LinkError::Broken(format!("no answer within {} s", OPEN_WITHIN.as_secs()))),
+    }
+}
+
 /// Sends a greeting, and returns the answer to it.
 pub async fn greet(channel: Channel, hello: Hello) -> Result<Welcome, LinkError> {
-    let answer = client(channel).hello(hello.to_wire()).await;
-    let answer = answer.map_err(|status| LinkError::broken(&status))?.into_inner();
+    let answer = answer_to(client(channel).hello(hello.to_wire())).await?;
     Welcome::read(answer).ok_or_else(|| LinkError::Broken("the answer to the greeting makes no sense".into()))
 }
 

@@ -3,6 +3,7 @@
 //! The nodes run in this process, on real ports and with their real threads, because only so can the test give them its own
 //! storage. All their tasks share the one async thread of the test.
 
+mod greetings;
 mod top;
 mod writes;
 
