@@ -84,7 +84,7 @@ impl ServeArgs {
                     log.finish(None);
                     CliError::io("starting again", &execute_again())
                 }
-                StartError::Exposed | StartError::Locked => misconfigured(error.to_string()),
+                StartError::Exposed => misconfigured(error.to_string()),
                 error => CliError::error(error.to_string()),
             })
         });
