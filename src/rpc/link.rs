@@ -63,7 +63,8 @@ use crate::version::hlc::Stamp;
 
 /// No request in a frame has more bytes than this besides its key and its value.
 const ENTRY_BYTES: usize = 192;
-/// How long a node waits for the answer to its greeting, and for the start of a stream. A greeting may need a sync.
+/// How long a node waits for the answer to its greeting, and for the start of a stream. The other node may
+/// sync its disk before it answers.
 const OPEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Why the link has refused a request. The other node has surely not seen it.
@@ -508,8 +509,9 @@ fn client(channel: Channel) -> PeerClient<MapRequest<Channel, Shrink>> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Waits for the answer to a call that opens a link. Pings find a dead connection, but hyper can lose a call that
-/// is made just as its connection closes (its issue 4122), and the link would then never come up.
+/// Waits for the answer to a call that opens a link. Pings find a dead connection, but hyper can lose a call
+/// that is made just as its connection closes, and the link would then never come up. Its issue 4122
+/// describes that race for HTTP/1, and HTTP/2 uses the same queue.
 async fn answer_to<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, LinkError> {
     match tokio::time::timeout(OPEN_WITHIN, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),

@@ -319,12 +319,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         request: Request<proto::HelloRequest>,
     ) -> Result<Response<proto::HelloResponse>, Status> {
         let hello = Hello::read(request.get_ref());
-        let node = self.node.clone();
-        // A handler is dropped when its caller hangs up. That could leave a new data directory stored, while the
-        // links to the one that it replaces stay up.
-        let welcome = tokio::spawn(async move { node.hello(hello).await }).await;
-        let welcome = welcome.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(welcome.to_wire()))
+        Ok(Response::new(self.node.hello(hello).await.to_wire()))
     }
 
     type ExchangeStream = Pin<Box<dyn futures_core::Stream<Item = Result<proto::Answers, Status>> + Send>>;

@@ -235,7 +235,7 @@ impl Drop for Node {
             // The harness prints this beside the failure, while the log below lands among the output of other tests.
             match self.ended(Duration::ZERO) {
                 Some(status) => {
-                    eprintln!("{} has ended by itself ({status}):\n{}", self.name, self.log_tail(3))
+                    eprintln!("{} has ended ({status}):\n{}", self.name, self.log_tail(3))
                 }
                 None => eprintln!("{} runs, and its log ends with:\n{}", self.name, self.log_tail(3)),
             }

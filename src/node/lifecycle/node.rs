@@ -287,7 +287,7 @@ impl Node {
         let peers = Peers {
             ahead,
             history: history.clone(),
-            handshakes,
+            handshakes: Arc::new(handshakes),
             redis_address: config.redis.advertise.clone(),
             ownership: Ownership::new(me.node, core.maps.clone()),
             replica: core.replica(repairs.parts.trees.clone()),

@@ -68,7 +68,7 @@ pub struct Handshakes {
     accepted: Mutex<BTreeMap<NodeId, Accepted>>,
     /// Locked while a greeting is checked, because what is known about a disk must be read and written in one
     /// step. It contains which refusals were logged.
-    judging: tokio::sync::Mutex<Logged>,
+    judging: Arc<tokio::sync::Mutex<Logged>>,
 }
 
 impl Handshakes {
@@ -91,19 +91,29 @@ impl Handshakes {
             proofs,
             tombstone_grace,
             accepted: Mutex::default(),
-            judging: tokio::sync::Mutex::default(),
+            judging: Arc::default(),
         }
     }
 
     /// Checks a greeting, and returns the answer to it.
-    pub async fn welcome(&self, hello: Result<Hello, HelloRefusal>) -> Welcome {
+    pub async fn welcome(self: &Arc<Handshakes>, hello: Result<Hello, HelloRefusal>) -> Welcome {
         if let Ok(own) = &hello
             && own.nonce == self.me.nonce
         {
             // This node looks for itself, to check its own address.
             return self.answer(Err(HelloRefusal::for_good("this is the greeting node itself")));
         }
-        let mut logged = self.judging.lock().await;
+        let mut logged = self.judging.clone().lock_owned().await;
+        // This future is dropped when the other node hangs up. That must not leave its data directory stored
+        // while the links to the replaced one stay up, so the check runs in a task of its own.
+        let handshakes = self.clone();
+        match tokio::spawn(async move { handshakes.check(hello, &mut logged).await }).await {
+            Ok(welcome) => welcome,
+            Err(error) => self.answer(Err(HelloRefusal::for_now(error.to_string()))),
+        }
+    }
+
+    async fn check(&self, hello: Result<Hello, HelloRefusal>, logged: &mut Logged) -> Welcome {
         let node = hello.as_ref().map_or_else(|_| "unknown".to_owned(), |hello| hello.node.to_string());
         let judged = match &hello {
             Ok(hello) => self.judge(hello).await,

@@ -60,7 +60,7 @@ const NOT_ADMITTED: &str = "this node is not yet admitted by its peers";
 /// The node as other nodes see it.
 pub struct Peers {
     /// Which nodes may ask.
-    pub handshakes: Handshakes,
+    pub handshakes: Arc<Handshakes>,
     /// Where Redis clients reach this node; empty if they can't.
     pub redis_address: String,
     /// What this node owns.
