@@ -509,9 +509,11 @@ fn client(channel: Channel) -> PeerClient<MapRequest<Channel, Shrink>> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// Waits for the answer to a call that opens a link. Pings find a dead connection, but hyper can lose a call
-/// that is made just as its connection closes, and the link would then never come up. Its issue 4122
-/// describes that race for HTTP/1, and HTTP/2 uses the same queue.
+/// Waits for the answer to a gRPC call that opens a link, and fails after a timeout.
+///
+/// The HTTP library hyper can lose a call that starts while the connection closes. Such a call never ends, so
+/// without the timeout the link would stay down. Issue 4122 of hyper describes this race for HTTP/1. Its
+/// HTTP/2 client has the same race.
 async fn answer_to<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, LinkError> {
     match tokio::time::timeout(OPEN_WITHIN, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),

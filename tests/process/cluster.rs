@@ -232,7 +232,8 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if std::thread::panicking() && self.child.is_some() {
-            // The harness prints this beside the failure, while the log below lands among the output of other tests.
+            // `cargo test` shows this summary with the failed test. The longer log, which is written below,
+            // gets mixed with the output of other tests.
             match self.ended(Duration::ZERO) {
                 Some(status) => {
                     eprintln!("{} has ended ({status}):\n{}", self.name, self.log_tail(3))

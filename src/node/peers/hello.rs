@@ -104,8 +104,8 @@ impl Handshakes {
             return self.answer(Err(HelloRefusal::for_good("this is the greeting node itself")));
         }
         let mut logged = self.judging.clone().lock_owned().await;
-        // This future is dropped when the other node hangs up. That must not leave its data directory stored
-        // while the links to the replaced one stay up, so the check runs in a task of its own.
+        // The check runs in its own task, so that it finishes even if the caller disconnects. Otherwise this
+        // node could store the caller's new disk, but keep its link to the process with the old disk.
         let handshakes = self.clone();
         match tokio::spawn(async move { handshakes.check(hello, &mut logged).await }).await {
             Ok(welcome) => welcome,

@@ -1,4 +1,4 @@
-//! Greetings that wait for the disk of the node that is greeted.
+//! Tests the handshake between two nodes while the disk of the answering node does not sync.
 
 use quoral::node::peers::links::Contact;
 use quoral::rpc::link::{self, LinkError};
@@ -29,7 +29,7 @@ async fn a_greeting_that_times_out_still_ends_the_link_to_the_replaced_disk() {
     let stalled = disks[0].sync_gate.lock().await;
     let answer = timeout(PATIENCE, link::greet(channel.clone(), successor)).await;
     assert!(matches!(answer, Ok(Err(LinkError::Broken(_)))), "the greeting has no deadline");
-    // When a later call on this connection is answered, the node has seen that the greeting was given up.
+    // The node reads a connection in order. So after this call it knows that the greeting was cancelled.
     pull_map(channel, MapVersion(0), PATIENCE).await.expect("a map");
     drop(stalled);
 
