@@ -22,7 +22,7 @@ impl Client {
                 request.set_timeout(attempt.timeout);
                 async move { attempt.feed().import(request).await }
             };
-            self.call(Op::NamedWrite, send).await.map(drop).map_err(Error::of_feed)
+            self.call(Op::NamedWrite, send).await.map(drop)
         })
     }
 
@@ -32,6 +32,6 @@ impl Client {
             let request = attempt.request(request.clone());
             async move { attempt.feed().confirm_backup(request).await }
         };
-        self.call(Op::NamedWrite, send).await.map(drop).map_err(Error::of_feed)
+        self.call(Op::NamedWrite, send).await.map(drop)
     }
 }

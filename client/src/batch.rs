@@ -175,7 +175,7 @@ impl Batch {
         // The batch goes to a home replica of its first item.
         let key = self.items.first().map(Item::routing_key);
         let client = &self.keyspace.client;
-        // See invariant 2 of `conditional.rs`.
+        // See invariant 1 of `conditional.rs`.
         let hedging = client
             .hedging(self.items.iter().map(|item| item.request.encoded_len()).sum())
             .filter(|_| self.is_hedged && !self.items.iter().any(Item::is_conditional));
@@ -192,7 +192,6 @@ impl Batch {
 fn error_of_item(item: &Item, error: Error, has_doubt: bool) -> Error {
     // An invalid put is invalid in each attempt. Whether an `add` is invalid depends on the value that it finds.
     let is_always_refused = error.code == Code::InvalidArgument && !item.is_conditional();
-    let error = if item.is_conditional() { error.of_conditional() } else { error };
     if has_doubt && item.op != Op::Read && !is_always_refused { error.after_doubt() } else { error }
 }
 

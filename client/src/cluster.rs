@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::attempt::{Attempt, millis};
 use crate::client::Client;
 use crate::endpoint::Endpoint;
-use crate::error::{Applied, Code, Error};
+use crate::error::{Code, Error};
 use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
@@ -136,14 +136,7 @@ impl Client {
         };
         let created = self.send_request(Op::Write, None, deadline, send).await?.answer;
         self.wait_until_known(&new.0.name, deadline).await;
-        let created =
-            created.keyspace.ok_or_else(|| Error::invalid("create_keyspace: the answer has no keyspace"))?;
-        if new.0.feed && !created.feed {
-            let error = Error::without_feeds();
-            let message = format!("keyspace {}: was created without a feed: {error}", new.0.name);
-            return Err(Error { message, applied: Applied::Maybe, ..error });
-        }
-        Ok(created)
+        created.keyspace.ok_or_else(|| Error::invalid("create_keyspace: the answer has no keyspace"))
     }
 
     /// Switches the feed of a keyspace on or off. [`KeyspaceInfo::feed`] shows it. Switching it off ends all its watches, and their
@@ -155,12 +148,8 @@ impl Client {
             let request = attempt.request(request.clone());
             async move { attempt.cluster().update_keyspace(request).await }
         };
-        let updated = match self.call(Op::Write, send).await {
-            // An older node does not see the only field of this update.
-            Err(error) if Error::is_text_of_empty_update(&error.message) => None,
-            answer => answer?.keyspace,
-        };
-        updated.filter(|info| info.feed == feed).ok_or_else(Error::without_feeds)
+        let updated = self.call(Op::Write, send).await?;
+        updated.keyspace.ok_or_else(|| Error::invalid("set_feed: the answer has no keyspace"))
     }
 
     /// Creates a keyspace unless it exists already.

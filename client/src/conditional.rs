@@ -1,10 +1,9 @@
 //! Writes that depend on what a key holds: a put or delete with a condition, `add` and `touch`. They need a `cas` keyspace.
 //!
 //! Invariants:
-//! 1. They have their own calls. An older node would ignore a new field of a put, and write without the condition.
-//! 2. A node forgets a first attempt whose condition fails, so a hedge can still take effect. Then "not applied" is believed only
+//! 1. A node forgets a first attempt whose condition fails, so a hedge can still take effect. Then "not applied" is believed only
 //!    from a repeat, whose outcome the key remembers. A batch with such a write is not hedged.
-//! 3. Without a request id they are not sent again after a lost answer. The condition could fail because of the first attempt.
+//! 2. Without a request id they are not sent again after a lost answer. The condition could fail because of the first attempt.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -27,8 +26,8 @@ use crate::values::{Key, Stamp, Verdict};
 
 /// A put or delete with a condition, as [`Put::if_absent`] makes it. An [`Add`] or a [`Touch`] converts into one.
 ///
-/// A condition that fails is no error, so look at [`Verdict::applied`]. Outside `cas` keyspaces the error is `INVALID_ARGUMENT`,
-/// and from a node that is too old it is `UNIMPLEMENTED`. A clone has the same request id.
+/// A condition that fails is no error, so look at [`Verdict::applied`]. Outside `cas` keyspaces the error is `INVALID_ARGUMENT`.
+/// A clone has the same request id.
 ///
 /// ```no_run
 /// # async fn f(tickets: quoral_client::Keyspace) -> Result<(), quoral_client::Error> {
@@ -200,7 +199,7 @@ where
     let deadline = client.deadline(item.timeout);
     let hedging = client.hedging(item.request.encoded_len());
     let ask = || client.send_hedged(item.op, Some(item.routing_key()), deadline, hedging, &send);
-    let Answered { mut answer, mut attempts, has_doubt } = ask().await.map_err(Error::of_conditional)?;
+    let Answered { mut answer, mut attempts, has_doubt } = ask().await?;
     if has_doubt && matches!(&answer, session_response::Outcome::Conditional(judged) if !judged.applied) {
         item.copies.note();
         let repeat = ask().await.map_err(Error::after_doubt)?;

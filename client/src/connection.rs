@@ -1,8 +1,8 @@
 //! One connection to a node, and the check that this node belongs to the client's cluster.
 //!
 //! A tonic channel reconnects by itself when its socket was closed, and a node of another cluster may listen at the address
-//! by then. That node would serve calls that don't name their cluster, and a node of release 0.1.0 would serve all calls. So
-//! a channel gets one socket only, and the endpoint makes a new connection, with a new check, in its place.
+//! by then. That node would serve calls that don't name their cluster. So a channel gets one socket only, and the
+//! endpoint makes a new connection, with a new check, in its place.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ use crate::identity::KnownCluster;
 use crate::op::Op;
 use crate::proto::cluster_client::ClusterClient;
 use crate::proto::liveness::{LiveSocket, Patience};
-use crate::proto::{IdentifyRequest, IdentifyResponse, LayoutRequest};
+use crate::proto::{IdentifyRequest, IdentifyResponse};
 use crate::tls::WHICH_PORT;
 use crate::traffic::{Metered, Traffic};
 
@@ -124,7 +124,10 @@ impl Connection {
                 return outcome.clone();
             }
             let is_final = match identify(self.channel.clone(), &self.state.login).await {
-                Ok((node, is_final)) => known.accept(address, node).map(|()| is_final),
+                Ok(node) => {
+                    let is_final = !node.founding_id.is_empty();
+                    known.accept(address, node).map(|()| is_final)
+                }
                 // The request gets its own refusal, unless it is a health check. A node may learn of a new token later.
                 Err(status) if is_denied_by_node(&status) => Ok(false),
                 // A proxy may allow only the service `Kv`. The client can't tell the cluster then.
@@ -146,7 +149,7 @@ impl Connection {
             return self.check(known, address, deadline).await;
         }
         match timeout_at(deadline, identify(self.channel.clone(), &self.state.login)).await {
-            Ok(Ok((node, _))) => known.accept(address, node),
+            Ok(Ok(node)) => known.accept(address, node),
             Ok(Err(status)) if is_forbidden(status.code()) => Ok(()),
             Ok(Err(status)) => Err(Error::from_status(address, &status, Op::Read)),
             Err(_) => Err(Error::no_answer(address, Op::Read)),
@@ -166,23 +169,10 @@ pub fn is_forbidden(code: Code) -> bool {
     matches!(code, Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)
 }
 
-/// Returns the ids of a node, and whether they are all that it will ever tell.
-async fn identify(channel: Channel, login: &Login) -> Result<(IdentifyResponse, bool), Status> {
-    // The layout of a large cluster is longer than tonic's default limit.
-    let mut cluster = ClusterClient::new(channel).max_decoding_message_size(1 << 30);
-    match cluster.identify(login.sign(Request::new(IdentifyRequest {}))).await {
-        // A node of release 0.1.0 lacks this call.
-        Err(status) if is_forbidden(status.code()) && !is_denied_by_node(&status) => {
-            let request = login.sign(Request::new(LayoutRequest {}));
-            let cluster_id = cluster.layout(request).await?.into_inner().cluster_id;
-            Ok((IdentifyResponse { cluster_id, ..Default::default() }, true))
-        }
-        answer => {
-            let ids = answer?.into_inner();
-            let is_final = !ids.founding_id.is_empty();
-            Ok((ids, is_final))
-        }
-    }
+/// Returns the ids of a node.
+async fn identify(channel: Channel, login: &Login) -> Result<IdentifyResponse, Status> {
+    let request = login.sign(Request::new(IdentifyRequest {}));
+    Ok(ClusterClient::new(channel).identify(request).await?.into_inner())
 }
 
 /// A TCP socket, with or without TLS.

@@ -22,10 +22,10 @@ use crate::proto;
 pub(crate) const CLUSTER_KEY: &str = "quoral-cluster";
 
 /// With these words the servers end the error message of a request that was surely not applied.
-pub(crate) const NOTHING_APPLIED: &str = "; nothing was applied";
+const NOTHING_APPLIED: &str = "; nothing was applied";
 /// This text is added to the error message of a write that may have been applied. The servers use the same
 /// words.
-pub(crate) const MAY_BE_APPLIED: &str = "; the write may have been applied, or may still be applied later";
+const MAY_BE_APPLIED: &str = "; the write may have been applied, or may still be applied later";
 
 /// Whether a failed request changed anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +84,6 @@ pub struct Error {
 pub(crate) enum Cause {
     ConnectionRefused,
     OtherCluster,
-    OlderNode,
     Gap,
 }
 
@@ -286,11 +285,6 @@ impl Error {
         self.cause == Some(Cause::ConnectionRefused)
     }
 
-    /// Whether the request needs conditional writes, feeds, indexes or transactions, and the node runs a release without them.
-    pub fn is_older_node(&self) -> bool {
-        self.cause == Some(Cause::OlderNode)
-    }
-
     /// Orders errors by how much they tell the caller. A node of another cluster, or one that is not trusted, tells more
     /// than a connection that fails.
     fn usefulness(&self) -> (bool, bool, Reached) {
@@ -484,13 +478,6 @@ mod tests {
     fn a_message_that_is_too_large_is_no_gap() {
         assert!(error_of(&node_status(Code::OutOfRange, proto::Applied::No), Op::Read).is_gap());
         assert!(!error_of(&Status::out_of_range("message length too large"), Op::Read).is_gap());
-    }
-
-    #[test]
-    fn a_missing_call_means_an_older_node_only_for_newer_features() {
-        let missing = || error_of(&Status::unimplemented(""), Op::Read);
-        assert!(missing().of_feed().is_older_node() && missing().of_conditional().is_older_node());
-        assert!(!missing().is_older_node());
     }
 
     #[test]

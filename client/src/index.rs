@@ -38,7 +38,7 @@ impl Keyspace {
             let request = attempt.request(request.clone());
             async move { attempt.indexes().create_index(request).await }
         };
-        self.client.call(Op::NamedWrite, send).await.map(drop).map_err(Error::of_indexes)
+        self.client.call(Op::NamedWrite, send).await.map(drop)
     }
 
     /// The indexes of the keyspace, and how far each node has built them. It needs the right `monitor`.
@@ -57,7 +57,7 @@ impl Keyspace {
                 attempt.request(proto::ListIndexesRequest { keyspace: self.name().to_owned(), builds });
             async move { attempt.indexes().list_indexes(request).await }
         };
-        Ok(self.client.call(Op::Read, send).await.map_err(Error::of_indexes)?.indexes)
+        Ok(self.client.call(Op::Read, send).await?.indexes)
     }
 
     /// Fails with `NOT_FOUND` if there is no such index. The records stay.
@@ -67,6 +67,6 @@ impl Keyspace {
             let request = attempt.request(request.clone());
             async move { attempt.indexes().drop_index(request).await }
         };
-        self.client.call(Op::Write, send).await.map(drop).map_err(Error::of_indexes)
+        self.client.call(Op::Write, send).await.map(drop)
     }
 }

@@ -146,7 +146,6 @@ mod keyspace;
 mod lock;
 mod modify;
 mod nodes;
-mod older;
 mod op;
 mod pipeline;
 pub mod proto;

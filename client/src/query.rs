@@ -165,7 +165,7 @@ impl Query {
             let key = (!message.key.is_empty()).then_some(key);
             let sent =
                 keyspace.client.send_request(Op::Read, key, keyspace.client.deadline(*timeout), send).await;
-            let proto::QueryResponse { rows, cursor } = sent.map_err(Error::of_indexes)?.answer;
+            let proto::QueryResponse { rows, cursor } = sent?.answer;
             *is_done = cursor.is_empty() || (1..=rows.len() as u64).contains(&message.limit);
             message.limit = message.limit.saturating_sub(rows.len() as u64);
             message.cursor = cursor.clone();

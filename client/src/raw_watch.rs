@@ -153,7 +153,7 @@ impl RawWatch {
                     // The node ends a stream when its token is revoked. A refusal of the next call is final.
                     Err(error)
                         if call.partitions_left.is_some() && self.client.login().has_newer_token(&error) => {}
-                    Err(error) => self.note_failure(call.address, error.of_feed())?,
+                    Err(error) => self.note_failure(call.address, error)?,
                 }
             }
             Ok(None)

@@ -416,8 +416,7 @@ impl Get {
     /// Like awaiting the get, but the answer also has the stamp of the key's tombstone: that of the delete, or
     /// of the put whose value has expired.
     ///
-    /// There is no stamp if the key has a value, if it was never written, if its tombstone is purged, or if the
-    /// node runs a release that does not send it.
+    /// There is no stamp if the key has a value, if it was never written, or if its tombstone is purged.
     ///
     /// ```no_run
     /// # async fn f(profiles: quoral_client::Keyspace) -> Result<(), quoral_client::Error> {

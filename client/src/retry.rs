@@ -97,10 +97,6 @@ pub struct RequestState {
     pub random: f64,
 }
 
-/// Another name of [`RequestState`].
-#[deprecated(note = "use `RequestState`")]
-pub type Standing = RequestState;
-
 /// What to do after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {

@@ -58,24 +58,6 @@ pub struct RoutingKey<'a> {
     pub partition_key: &'a [u8],
 }
 
-/// A [`RoutingKey`] for [`RoutingTable::homes`]. It is not a type alias, because its field `key` has another name there.
-#[deprecated(note = "use `RoutingKey` and `RoutingTable::home_addresses`")]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place<'a> {
-    /// The name of the keyspace.
-    pub keyspace: &'a str,
-    /// The partition key.
-    pub key: &'a [u8],
-}
-
-/// Another name of [`RoutingTable`].
-#[deprecated(note = "use `RoutingTable`")]
-pub type Table = RoutingTable;
-
-/// Another name of [`Candidate`].
-#[deprecated(note = "use `Candidate`")]
-pub type Seen = Candidate;
-
 /// Which nodes own which partitions, and the addresses of these nodes, as a node of the cluster reported
 /// them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -128,13 +110,6 @@ impl RoutingTable {
         };
         owners.iter().take(*n).filter_map(|id| self.addresses.get(id)).map(String::as_str).collect()
     }
-
-    /// Does the same as [`RoutingTable::home_addresses`].
-    #[deprecated(note = "use `home_addresses`")]
-    #[allow(deprecated, reason = "its argument is deprecated with it")]
-    pub fn homes(&self, place: Place<'_>) -> Vec<&str> {
-        self.home_addresses(RoutingKey { keyspace: place.keyspace, partition_key: place.key })
-    }
 }
 
 /// How well an endpoint has worked for this client lately.
@@ -148,19 +123,6 @@ pub enum Health {
     Degraded,
     /// No connection could be made, or the connection broke.
     Unreachable,
-}
-
-#[allow(non_upper_case_globals, reason = "programs use them as variants, also in patterns")]
-impl Health {
-    /// Another name of [`Health::Healthy`].
-    #[deprecated(note = "use `Health::Healthy`")]
-    pub const Well: Health = Health::Healthy;
-    /// Another name of [`Health::Degraded`].
-    #[deprecated(note = "use `Health::Degraded`")]
-    pub const Unwell: Health = Health::Degraded;
-    /// Another name of [`Health::Unreachable`].
-    #[deprecated(note = "use `Health::Unreachable`")]
-    pub const Dead: Health = Health::Unreachable;
 }
 
 /// One endpoint to which a request could be sent, and the facts that decide whether it is chosen.

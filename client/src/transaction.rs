@@ -64,7 +64,7 @@ impl Keyspace {
 /// A transaction, made by [`Keyspace::transact`]. It is sent when it is awaited.
 ///
 /// A condition that fails is no error, so look at [`Transacted::applied`]. The error is `UNAVAILABLE` if other transactions held a key
-/// until the deadline, `INVALID_ARGUMENT` outside `cas` keyspaces, and `UNIMPLEMENTED` from a node that is too old.
+/// until the deadline, and `INVALID_ARGUMENT` outside `cas` keyspaces.
 ///
 /// It has a request id whatever [`Builder::request_ids`](crate::Builder::request_ids) says, and a clone has the same one. So after
 /// an error that says "maybe", send a clone to learn the outcome.
@@ -129,7 +129,7 @@ impl Transaction {
         let route = first.map(|first| self.keyspace.route_of(&first.keyspace, &first.key));
         let client = &self.keyspace.client;
         let sent = client.send_hedged(Op::NamedWrite, route, client.deadline(self.timeout), None, send);
-        let Answered { answer, attempts, .. } = sent.await.map_err(Error::of_transaction)?;
+        let Answered { answer, attempts, .. } = sent.await?;
         let results = answer.results.into_iter().map(ActionResult::new).collect();
         Ok(Transacted { applied: answer.applied, results, attempts })
     }
@@ -225,7 +225,7 @@ impl TransactGet {
         let client = &self.keyspace.client;
         // A slow read usually waits for its keys and not for its node, so a hedge would only add load.
         let sent = client.send_hedged(Op::Read, route, client.deadline(self.timeout), None, send);
-        let values = sent.await.map_err(Error::of_transaction)?.answer.values;
+        let values = sent.await?.answer.values;
         Ok(values.into_iter().map(|value| value.current.map(Sibling::from)).collect())
     }
 }

@@ -116,11 +116,9 @@ where
             match conflicts.as_deref() {
                 Some("lww" | "siblings") => {}
                 Some(_) => return replace(put, &found).await,
-                // A plain put would lose updates in a `cas` keyspace. Other keyspaces and older nodes refuse a condition.
+                // A plain put would lose updates in a `cas` keyspace. Other keyspaces refuse a condition.
                 None => match replace(put.stand_in(), &found).await {
-                    Err(error)
-                        if error.surely_not_applied()
-                            && matches!(error.code, Code::InvalidArgument | Code::Unimplemented) => {}
+                    Err(error) if error.surely_not_applied() && error.code == Code::InvalidArgument => {}
                     result => return result,
                 },
             }

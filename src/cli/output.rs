@@ -226,7 +226,7 @@ impl From<quoral_client::Error> for CliError {
             }
             error.message += " See also \"A client can't connect\" in docs/trouble.md";
         }
-        if error.code == Code::Unimplemented && !error.is_older_node() {
+        if error.code == Code::Unimplemented {
             error.message = format!(
                 "the node does not know this request ({error}). Is this its port for clients? That is `listen.client`, \
                  by default 7400"

@@ -1,4 +1,4 @@
-//! A client stays in its cluster even if the other cluster's nodes would serve it, as those of release 0.1.0 do.
+//! A client stays in its cluster even if the other cluster's nodes would serve it.
 
 use std::time::Duration;
 

@@ -5,7 +5,6 @@
 #[path = "../../../tests/process/cli/kv/fake.rs"]
 mod fake;
 mod identity;
-mod old_names;
 mod pipeline;
 mod retries;
 mod routing;

@@ -112,7 +112,6 @@ async fn a_transaction_is_sent_again_with_its_id_and_stays_in_doubt() {
     assert_eq!(transaction.await.expect("an answer").attempts, 1);
     let ids = lock(&shared).put_ids.clone();
     assert!(ids[0].len() == 16 && ids == vec![ids[0].clone(); 4], "{ids:?}");
-    assert!(keys.transact_get().key("k").await.expect_err("the fake lacks it").is_older_node());
 }
 
 #[tokio::test]
@@ -394,19 +393,6 @@ async fn a_failed_condition_is_not_believed_while_its_hedge_can_take_effect() {
     let keys =
         keys(builder(&nodes).routing(false).streams(false).hedge_after(Some(Duration::from_millis(1))));
     assert!(keys.add("k", 1).await.expect("an answer").applied);
-}
-
-/// The fake nodes refuse conditional writes as the releases before level 5 do.
-#[tokio::test]
-async fn an_older_node_never_writes_without_the_condition() {
-    let (shared, nodes) = nodes(1).await;
-    for streams in [false, true] {
-        let error =
-            keys(builder(&nodes).streams(streams)).put("k", "v").if_absent().await.expect_err("too old");
-        assert_eq!((error.code, error.applied), (Code::Unimplemented, Applied::No));
-        assert!(error.message.contains("must be upgraded"), "{error}");
-    }
-    assert!(lock(&shared).rows.is_empty());
 }
 
 #[tokio::test]

@@ -185,7 +185,7 @@ func (n *node) identify() health {
 		n.trips.Store(n.trips.Load().with(time.Since(began)))
 	}
 	isNew := !n.isUsable()
-	// Release 0.1.0 lacks the call, and a proxy may forbid it.
+	// A proxy may forbid the call.
 	if code := status.Code(err); err == nil || code == codes.Unimplemented || code == codes.PermissionDenied {
 		err = n.cluster.recognize(ids, isNew)
 	}

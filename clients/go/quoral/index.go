@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	quoralv1 "quoral/v1"
@@ -37,8 +36,7 @@ func (k *Keyspace) CreateIndex(ctx context.Context, name, field string, options 
 	}
 	index := &quoralv1.IndexDefinition{Name: name, Field: field, Number: s.numbers, PerKey: s.perKey}
 	_, err = call(ctx, k.cluster, request{}, func(ctx context.Context, to target) (any, error) {
-		created, err := quoralv1.NewIndexesClient(to.node).CreateIndex(ctx, &quoralv1.CreateIndexRequest{Keyspace: k.name, Index: index})
-		return created, ifOlderNode(err)
+		return quoralv1.NewIndexesClient(to.node).CreateIndex(ctx, &quoralv1.CreateIndexRequest{Keyspace: k.name, Index: index})
 	})
 	return err
 }
@@ -51,7 +49,7 @@ func (k *Keyspace) Indexes(ctx context.Context, options ...Option) ([]*quoralv1.
 	}
 	return call(ctx, k.cluster, request{reads: true}, func(ctx context.Context, to target) ([]*quoralv1.IndexInfo, error) {
 		listed, err := quoralv1.NewIndexesClient(to.node).ListIndexes(ctx, &quoralv1.ListIndexesRequest{Keyspace: k.name, Builds: s.builds})
-		return listed.GetIndexes(), ifOlderNode(err)
+		return listed.GetIndexes(), err
 	})
 }
 
@@ -61,8 +59,7 @@ func (k *Keyspace) DropIndex(ctx context.Context, name string) error {
 		return err
 	}
 	_, err := call(ctx, k.cluster, request{once: true}, func(ctx context.Context, to target) (any, error) {
-		dropped, err := quoralv1.NewIndexesClient(to.node).DropIndex(ctx, &quoralv1.DropIndexRequest{Keyspace: k.name, Name: name})
-		return dropped, ifOlderNode(err)
+		return quoralv1.NewIndexesClient(to.node).DropIndex(ctx, &quoralv1.DropIndexRequest{Keyspace: k.name, Name: name})
 	})
 	return ifNoIndex(err)
 }
@@ -73,13 +70,6 @@ func checkUTF8(name, text string) error {
 		return invalid("%s is not UTF-8", name)
 	}
 	return nil
-}
-
-func ifOlderNode(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return status.Error(codes.Unimplemented, "the node runs a release without indexes, and must be upgraded")
-	}
-	return err
 }
 
 // ifNoIndex replaces [ErrNoKeyspace], because a node has one code for both.

@@ -103,7 +103,7 @@ func (k *Keyspace) queryPages(index string, options []Option) (pager[QueryRow], 
 		for _, row := range answer.GetRows() {
 			rows = append(rows, QueryRow{Row: rowOfEntry(row.Entry), Term: row.Term})
 		}
-		return page[QueryRow]{rows: rows, cursor: answer.GetCursor()}, ifOlderNode(err)
+		return page[QueryRow]{rows: rows, cursor: answer.GetCursor()}, err
 	}
 	return pager[QueryRow]{k.cluster, s.key, s.cursor, s.rowsMax(), ask}, cmp.Or(err, checkUTF8("the index", index))
 }

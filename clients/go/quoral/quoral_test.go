@@ -30,7 +30,7 @@ var no, maybe = &quoralv1.Failure{Applied: quoralv1.Applied_NO}, &quoralv1.Failu
 // A mock answers the calls of the service Kv. It gets the name of the method, and reads its request with read.
 type mock func(ctx context.Context, method string, read func(request any)) (proto.Message, error)
 
-// serve returns the address of a node that lacks Identify.
+// serve returns the address of a node behind a proxy that allows only the service Kv.
 func (m mock) serve(t *testing.T, options ...grpc.ServerOption) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -239,7 +239,7 @@ func TestWhichBatchesMayBeRepeated(t *testing.T) {
 	}
 }
 
-func TestQueriesAreCheckedAndAnOlderNodeIsNamed(t *testing.T) {
+func TestQueriesAreChecked(t *testing.T) {
 	k := mocked(t, nil)
 	for _, bad := range []Option{Equal(math.NaN()), End(math.Inf(1)), Prefix("\xc3"), After(nil), Range("a", "b")} {
 		_, err := k.CountQuery(t.Context(), "index", bad)
@@ -247,13 +247,6 @@ func TestQueriesAreCheckedAndAnOlderNodeIsNamed(t *testing.T) {
 	}
 	if count, err := k.CountQuery(t.Context(), "index", Limit(0)); count != 0 || err != nil {
 		t.Errorf("the limit 0 gives %d and %v", count, err)
-	}
-	_, queried := k.CountQuery(t.Context(), "index")
-	_, listed := k.Indexes(t.Context())
-	for _, err := range []error{queried, listed, k.CreateIndex(t.Context(), "index", "field"), k.DropIndex(t.Context(), "index")} {
-		if expect(t, err); err == nil || !strings.Contains(err.Error(), "must be upgraded") {
-			t.Errorf("an older node gives %v", err)
-		}
 	}
 }
 

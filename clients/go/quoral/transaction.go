@@ -6,9 +6,6 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	quoralv1 "quoral/v1"
 )
 
@@ -120,7 +117,7 @@ func (k *Keyspace) TryTransact(ctx context.Context, items ...Item) (TransactionO
 		return quoralv1.NewKvClient(to.node).Transact(ctx, message)
 	})
 	if err != nil {
-		return TransactionOutcome{}, explainTransaction(err)
+		return TransactionOutcome{}, err
 	}
 	return TransactionOutcome{results: answer.Results, applied: answer.Applied}, nil
 }
@@ -148,7 +145,7 @@ func (k *Keyspace) TransactGet(ctx context.Context, items ...Item) ([]Row, error
 		return answer.GetValues(), err
 	})
 	if err != nil {
-		return nil, explainTransaction(err)
+		return nil, err
 	}
 	rows := make([]Row, len(items))
 	for i, item := range items {
@@ -191,11 +188,4 @@ func (i *Item) action() *quoralv1.TransactAction {
 		return nil
 	}
 	return action
-}
-
-func explainTransaction(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("%w (the node runs a release without transactions, and must be upgraded)", err)
-	}
-	return err
 }

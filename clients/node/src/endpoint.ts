@@ -159,7 +159,7 @@ export class Endpoint {
     const connection = (this.#connection ??= new Connection(this.#target, this.#owner));
     try {
       await connection.connect();
-      const told = await this.#ask(connection);
+      const told = await connection.call(Operations.Identify, {}).answer;
       this.#join(told);
       if (connection === this.#connection) this.#identifiedUntil = told.foundingId ? Infinity : performance.now() + ASK_AGAIN_MS;
     } catch (thrown) {
@@ -184,7 +184,7 @@ export class Endpoint {
     try {
       while (connection === this.#connection && connection.isReady && this.roundTrips.distanceMs !== 0) {
         const began = performance.now();
-        await this.#ask(connection);
+        await connection.call(Operations.Identify, {}).answer;
         this.roundTrips.add(performance.now() - began);
         if (!this.roundTrips.isHurried) await sleep(MEASURE_EVERY_MS, undefined, { ref: false });
       }
@@ -192,17 +192,6 @@ export class Endpoint {
       // The distance stays as it is until the node is identified again.
     }
     if (connection === this.#measured) this.#measured = undefined;
-  }
-
-  async #ask(connection: Connection): Promise<Identity> {
-    try {
-      return await connection.call(Operations.Identify, {}).answer;
-    } catch (error) {
-      if ((error as ServiceError).code !== status.UNIMPLEMENTED) throw error;
-      // The node is of release 0.1.0.
-      const { clusterId } = await connection.call(Operations.Layout, {}).answer;
-      return { clusterId, foundingId: '' };
-    }
   }
 
   /** Fails for a node of another cluster. Only at an address that is known to be right, a node may not know its ids yet. */

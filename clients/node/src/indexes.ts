@@ -1,20 +1,10 @@
 // The requests about indexes, and the pages of a query.
-import { status, type ServiceError } from '@grpc/grpc-js';
-import type { Attempt } from './attempt';
 import * as check from './check';
 import { QueryRow } from './entry';
-import { Indexes, serviceError, type Method } from './protocol';
+import { Indexes } from './protocol';
 import { paged } from './rows';
 import type { Transport } from './transport';
 import type { QueryOptions, QueryPage, Term } from './types';
-
-/** One attempt of a call of the service `Indexes`. */
-export function callIndexes<Request, Answer>(attempt: Attempt, method: Method<Request, Answer>, request: Request): Promise<Answer> {
-  return attempt.call(method, request).catch((error: ServiceError) => {
-    if (error.code !== status.UNIMPLEMENTED) throw error;
-    throw serviceError(error.code, 'the node runs a release without indexes, and must be upgraded');
-  });
-}
 
 function term(name: string, value: Term | undefined): string | undefined {
   if (value === undefined) return undefined;
@@ -41,7 +31,7 @@ export function queryPages(transport: Transport, keyspace: string, index: string
     ...check.level('r', options.r),
   };
   return paged(transport, options, request, async (attempt, fields) => {
-    const { rows, cursor } = await callIndexes(attempt, Indexes.Query, { ...request, ...fields });
+    const { rows, cursor } = await attempt.call(Indexes.Query, { ...request, ...fields });
     return { rows: rows.map((row) => new QueryRow(row.term, row.entry!)), cursor };
   });
 }

@@ -4,7 +4,7 @@ import * as check from './check';
 import { siblingOf, type Entry, type QueryRow, type Sibling } from './entry';
 import { ConditionFailedError } from './errors';
 import type { ConditionalResponse__Output } from './generated/quoral/v1/ConditionalResponse';
-import { callIndexes, queryPages } from './indexes';
+import { queryPages } from './indexes';
 import { Lock } from './lock';
 import * as operation from './operation';
 import { checkOptions } from './options';
@@ -197,7 +197,7 @@ export class Keyspace {
     const kind = { number: check.flag('number', options.number), perKey: check.flag('perKey', options.perKey) };
     const request = { keyspace: this.name, index: { name: check.text('name', name), field: check.text('field', field), ...kind } };
     const plan = { limit: this.#transport.limit(options), kind: 'write' } as const;
-    await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.CreateIndex, request));
+    await this.#transport.run(plan, (attempt) => attempt.call(Indexes.CreateIndex, request));
   }
 
   /** Lists the indexes of the keyspace. */
@@ -205,7 +205,7 @@ export class Keyspace {
     checkOptions.indexes(options);
     const request = { keyspace: this.name, builds: check.flag('builds', options.builds) };
     const plan = { limit: this.#transport.limit(options), kind: 'read' } as const;
-    const { indexes } = await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.ListIndexes, request));
+    const { indexes } = await this.#transport.run(plan, (attempt) => attempt.call(Indexes.ListIndexes, request));
     return indexes.map(({ index, builds }) => ({ ...index!, builds }));
   }
 
@@ -214,7 +214,7 @@ export class Keyspace {
     checkOptions.call(options);
     const request = { keyspace: this.name, name: check.text('name', name) };
     const plan = { limit: this.#transport.limit(options), kind: 'once' } as const;
-    await this.#transport.run(plan, (attempt) => callIndexes(attempt, Indexes.DropIndex, request));
+    await this.#transport.run(plan, (attempt) => attempt.call(Indexes.DropIndex, request));
   }
 
   /** Finds rows by the field of an index, in the order of their terms. It is no snapshot. */

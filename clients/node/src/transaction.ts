@@ -1,8 +1,7 @@
 // Transactions. The cluster remembers the answer to a request id, also a refusal, so the answer of any attempt counts.
-import { status, type ServiceError } from '@grpc/grpc-js';
 import * as check from './check';
 import { siblingOf, type Sibling } from './entry';
-import { QuoralError, TransactionRefusedError } from './errors';
+import { TransactionRefusedError } from './errors';
 import type { TransactAction } from './generated/quoral/v1/TransactAction';
 import { withJson } from './json';
 import { additionOf, conditionOf, timedId } from './operation';
@@ -58,17 +57,8 @@ function actionOf(action: Action): TransactAction & Target {
   }
 }
 
-function explain(error: unknown): unknown {
-  if (!(error instanceof QuoralError) || error.code !== 'OTHER') return error;
-  const cause = error.cause as ServiceError | undefined;
-  if (cause?.code !== status.UNIMPLEMENTED) return error;
-  return new QuoralError('OTHER', 'the node runs a release without transactions, and must be upgraded', { cause });
-}
-
 function send<Request, Answer>(transport: Transport, plan: Plan, method: Method<Request, Answer>, request: Request): Promise<Answer> {
-  return transport
-    .run(plan, (attempt) => attempt.call(method, { ...request, timeoutMs: attempt.timeoutMs }))
-    .catch((error: unknown) => Promise.reject(explain(error)));
+  return transport.run(plan, (attempt) => attempt.call(method, { ...request, timeoutMs: attempt.timeoutMs }));
 }
 
 export async function transact(transport: Transport, keyspace: string, given: readonly Action[], limit: Limit): Promise<ActionResult[]> {

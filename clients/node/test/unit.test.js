@@ -109,12 +109,11 @@ test('a transaction is sent again after a held key, with the same id', async (t)
   assert.deepEqual(ids, [ids[0], ids[0]]);
 });
 
-test('a transaction names a wrong argument, and a node that is too old', async (t) => {
+test('a transaction names a wrong argument', async (t) => {
   const { keyspace } = await fakeNode(t, {});
   await assert.rejects(keyspace.transact([{ op: 'touch', key: 'k' }]), TypeError);
   await assert.rejects(keyspace.transact([{ op: 'add', key: 'k', amount: 1, ifAbsent: true }]), /"ifAbsent" is unknown/);
   await assert.rejects(keyspace.transactGet('key'), /must be an array/);
-  await assert.rejects(keyspace.transactGet(['key']), /must be upgraded/);
 });
 
 /** Starts a server that accepts connections and says nothing. */
@@ -238,16 +237,13 @@ test('close ends a TLS handshake with a node that stands still', { timeout: 30_0
   await Promise.all([failed, once(socket, 'close')]);
 });
 
-test('queries are checked, and an older node is named', async (t) => {
+test('queries are checked', async (t) => {
   const { keyspace } = await fakeNode(t, {});
   for (const bad of [{ eq: NaN }, { end: Infinity }, { start: 2 ** 53 }, { cursor: Buffer.alloc(0) }]) {
     await assert.rejects(keyspace.countQuery('index', bad), RangeError);
   }
   for (const bad of [{ eq: null }, { prefix: 1 }, { equal: 'a' }]) await assert.rejects(keyspace.countQuery('index', bad), TypeError);
   assert.equal(await keyspace.countQuery('index', { limit: 0 }), 0);
-  for (const [call, ...given] of [['countQuery', 'index'], ['indexes'], ['createIndex', 'index', 'field'], ['dropIndex', 'index']]) {
-    await assert.rejects(keyspace[call](...given), { message: /must be upgraded/, maybeApplied: false });
-  }
 });
 
 test('results and errors survive JSON.stringify, and keep their types', async (t) => {

@@ -142,14 +142,6 @@ class AttemptsTest(Steps):
     def test_a_batch_is_not_repeated_if_that_could_change_the_order_of_a_key(self) -> None:
         self.assertIsInstance(self.play(self.core.batch([Add("k", max=1), Put("k", "0", "s")], "s", 5), LOST), Unknown)
 
-    def test_an_older_node_gives_a_clear_error(self) -> None:
-        alone = self.play(self.core.put(WRITES[2], 5), wire.failed_call("UNIMPLEMENTED", "", None))
-        getting = self.play(self.core.get_and_touch(Touch("k"), 5), wire.failed_call("UNIMPLEMENTED", "", None))
-        answer = refused_item("request: is missing: must be a put, a get or a delete")
-        for error in [alone, getting, *self.play(self.core.batch([Add("k")], "s", 5), answer)]:
-            self.assertEqual((error.code, error.applied), ("UNIMPLEMENTED", Applied.NO))
-            self.assertIn("upgrade all nodes", error.message)
-
     def test_a_failed_condition_can_be_pickled(self) -> None:
         failed = self.play(self.core.put(WRITES[2], 5), UNCHANGED)
         self.assertEqual(pickle.loads(pickle.dumps(failed)).value, b"other")

@@ -21,11 +21,10 @@ from quoral.v1 import cluster_pb2
 
 @dataclass
 class Node:
-    """A fake node that serves every call, whichever cluster the call names. Without a `founding_id` it lacks
-    `Identify`, like a node of release 0.1.0."""
+    """A fake node that serves every call, whichever cluster the call names."""
 
     cluster_id: str
-    founding_id: str | None = None
+    founding_id: str = "1"
     #: Seconds until each answer.
     delay: float = 0.001
     #: The addresses that `Status` reports.
@@ -34,10 +33,8 @@ class Node:
 
     def answer(self, call: Call) -> Any:
         if call.method is wire.IDENTIFY:
-            if self.founding_id is None:
-                return FailedAttempt("UNIMPLEMENTED", "", Applied.NO)
             return cluster_pb2.IdentifyResponse(cluster_id=self.cluster_id, founding_id=self.founding_id)
-        if call.method.path == wire.LAYOUT.path:
+        if call.method is wire.LAYOUT:
             return cluster_pb2.LayoutResponse(cluster_id=self.cluster_id)
         if call.method is wire.STATUS:
             nodes = [cluster_pb2.NodeStatus(node_id=at, client_address=at, state="alive") for at in self.members]
@@ -89,7 +86,7 @@ class FakeNodesTest(unittest.TestCase):
             self.assertEqual({len(a.puts), len(b.puts)}, {10, 0})
 
     def test_a_node_without_a_founding_id_belongs_to_any_founding(self) -> None:
-        a, b = Node("shop", "1"), Node("shop")
+        a, b = Node("shop", "1"), Node("shop", "")
         Network(a=a, b=b).put(10)
         self.assertEqual((len(a.puts), len(b.puts)), (5, 5))
         self.assertEqual(b.puts[-1].metadata, (("quoral-cluster", "shop/1"),))
@@ -117,7 +114,7 @@ class FakeNodesTest(unittest.TestCase):
             stranger = network.nodes["b"] = Node("staging")
             network.put(4)
             del network.nodes["a"]
-            with self.assertRaisesRegex(quoral.OtherCluster, "b: .* staging, .* shop"):
+            with self.assertRaisesRegex(quoral.OtherCluster, "b: .* staging/1, .* shop/1"):
                 network.put()
             self.assertEqual(stranger.puts, [])
 

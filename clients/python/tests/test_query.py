@@ -1,4 +1,4 @@
-"""Tests what the suite of conformance can't reach: the asyncio client's queries, arguments, and an older node."""
+"""Tests what the suite of conformance can't reach: the asyncio client's queries, and their arguments."""
 
 from __future__ import annotations
 
@@ -51,8 +51,3 @@ class QueryTest(unittest.IsolatedAsyncioTestCase):
         for name, value in ("eq", math.nan), ("end", math.inf), ("start", True), ("prefix", 1), ("cursor", b""):
             with self.assertRaisesRegex((quoral.InvalidArgument, TypeError), f"^{name} is"):
                 self.client.query("i", **{name: value})
-
-    async def test_an_older_node_is_named(self) -> None:
-        for call in self.client.create_index("i", "field"), self.client.indexes(), self.client.drop_index("i"):
-            with self.assertRaisesRegex(quoral.QuoralError, "must be upgraded"):
-                await call

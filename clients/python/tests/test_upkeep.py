@@ -204,11 +204,11 @@ class ProbeTest(unittest.TestCase):
         return address, channel
 
     def test_a_member_is_used_only_after_it_has_told_its_cluster(self) -> None:
-        def layout(*_: object) -> bytes:
-            return cluster_pb2.LayoutResponse(cluster_id="shop").SerializeToString()
+        def identify(*_: object) -> bytes:
+            return cluster_pb2.IdentifyResponse(cluster_id="shop").SerializeToString()
 
-        # Both servers lack `Identify`: a node of release 0.1.0, and a server that is no node.
-        for (address, channel), usable in (self.serve(Layout=layout), [0, 1]), (self.serve(), [0]):
+        # The second server is no node.
+        for (address, channel), usable in (self.serve(Identify=identify), [0, 1]), (self.serve(), [0]):
             core = Core(["given"], 5.0)
             core.upkeep.set_members([address], 0.0)
             Monitor(core, Credentials())._probe(1, channel)

@@ -44,12 +44,6 @@ class Node(feed_pb2_grpc.FeedServicer, cluster_pb2_grpc.ClusterServicer):
     def Identify(self, request: object, context: object) -> cluster_pb2.IdentifyResponse:
         return cluster_pb2.IdentifyResponse(cluster_id="a", founding_id="b")
 
-    def CreateKeyspace(self, request: object, context: object) -> cluster_pb2.CreateKeyspaceResponse:
-        return cluster_pb2.CreateKeyspaceResponse()
-
-    def UpdateKeyspace(self, request: object, context: object) -> cluster_pb2.UpdateKeyspaceResponse:
-        return cluster_pb2.UpdateKeyspaceResponse()
-
 
 class BlockingTest(unittest.TestCase):
     def serve(self, *endings: StatusCode | None) -> str:
@@ -88,7 +82,7 @@ class BlockingTest(unittest.TestCase):
     def test_final_errors_are_raised_and_only_a_node_can_report_a_gap(self) -> None:
         for code, kind, words in [
             (StatusCode.PERMISSION_DENIED, quoral.PermissionDenied, ""),
-            (StatusCode.UNIMPLEMENTED, quoral.QuoralError, "upgrade all nodes"),
+            (StatusCode.UNIMPLEMENTED, quoral.QuoralError, "does not know this request"),
             (StatusCode.OUT_OF_RANGE, quoral.QuoralError, ""),
         ]:
             with self.assertRaises(kind) as raised, self.watch(self.serve(code)) as pages:
@@ -108,11 +102,6 @@ class BlockingTest(unittest.TestCase):
             with self.assertRaisesRegex((quoral.InvalidArgument, TypeError), f"^{name} is"):
                 with self.watch(endpoint, **{name: value}):
                     pass
-
-    def test_an_older_node_does_not_ignore_the_feed_in_silence(self) -> None:
-        with quoral.Client(self.serve(), TIMEOUT, routing=False) as client:
-            self.assertRaisesRegex(quoral.Unknown, "without a feed", client.create_keyspace, "carts", feed=True)
-            self.assertRaisesRegex(quoral.QuoralError, "upgrade all nodes", client.set_feed, "carts", True)
 
 
 class AsyncioTest(BlockingTest):

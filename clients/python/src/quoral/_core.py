@@ -297,7 +297,7 @@ class Core:
             now = self._clock()
             if known and call.method is not method:
                 with self.lock:
-                    answer = known.check(call.endpoint, self.names[call.endpoint], call.method, answer, now)
+                    answer = known.check(call.endpoint, self.names[call.endpoint], answer, now)
                 if answer is None:
                     was_last = attempts.in_progress[-1] == call.endpoint
                     attempts.in_progress.remove(call.endpoint)
@@ -334,7 +334,6 @@ class Core:
                 return answer
             if answer.applied is Applied.NO:
                 may_apply.discard(call)
-            answer = wire.explained(answer, method)
             with self.lock:
                 self._notice_outdated_table(answer, now)
                 if known and answer.details is None:
@@ -646,7 +645,7 @@ class Core:
         for index, item in enumerate(items):
             got = outcomes.get(index)
             if isinstance(item, Delete) and isinstance(got, Got):
-                # An older node finds an empty context for an absent key, and must get it back in that form.
+                # An absent key has a context only in a siblings keyspace. Elsewhere its delete stays without one.
                 item = replace(item, context=got.context or None)
             if not isinstance(got, QuoralError):
                 ready[index] = item
@@ -712,16 +711,11 @@ class Core:
     ) -> Operation[Keyspace]:
         answer = yield from self.request(wire.CREATE, lambda _: request, deadline, keyspace=request.name)
         self._policies = self._clock(), {}
-        if request.feed and not answer.keyspace.feed:
-            message = f"the keyspace was created without a feed, because {wire.NO_FEEDS}"
-            raise Unknown(message, applied=Applied.MAYBE, code="UNIMPLEMENTED")
         return wire.keyspace(answer.keyspace)
 
     def set_feed(self, keyspace: str, on: bool, deadline: float) -> Operation[None]:
         request = cluster_pb2.UpdateKeyspaceRequest(name=check.string("keyspace", keyspace), feed=check.flag("on", on))
-        answer = yield from self.request(wire.UPDATE, lambda _: request, deadline, repeatable=True, keyspace=keyspace)
-        if on and not answer.keyspace.feed:
-            raise QuoralError(wire.NO_FEEDS, code="UNIMPLEMENTED")
+        yield from self.request(wire.UPDATE, lambda _: request, deadline, repeatable=True, keyspace=keyspace)
 
     def has_feed(self, keyspace: str, deadline: float) -> Operation[bool]:
         name = check.string("keyspace", keyspace) or "default"

@@ -5,7 +5,7 @@ rules against this, under "Staying in one cluster".
 
 1. Each call names the cluster, so that a node of another one refuses it.
 2. Before an endpoint gets its first request, it is asked for its cluster. That is how the client learns its own one.
-3. A node of release 0.1.0 ignores rule 1, and gRPC reconnects without telling. So an endpoint is asked again whenever
+3. A proxy may drop the name of rule 1, and gRPC reconnects without telling. So an endpoint is asked again whenever
    another node may be behind it: after its connection has failed, and after `TRUSTED_FOR` without an answer.
 4. Founding ids are compared only if both sides have one. The client adopts the first one that it sees.
 """
@@ -27,7 +27,7 @@ TRUSTED_FOR = 5.0
 ASK_AGAIN_AFTER = 1.0
 #: For this many seconds other requests wait for the answer to a question. Its own request may have been cancelled.
 QUESTION_AWAITED = 1.0
-#: The codes of a node that lacks a method, and of a proxy that does not allow it.
+#: The codes of a proxy that does not allow a method.
 FORBIDDEN = frozenset({"UNIMPLEMENTED", "PERMISSION_DENIED", "UNAUTHENTICATED"})
 
 Metadata = tuple[tuple[str, str], ...]
@@ -47,8 +47,6 @@ class KnownCluster:
         self._ask_at: dict[int, float] = {}
         #: When each question was asked that has no answer yet.
         self._open: dict[int, float] = {}
-        #: Endpoints that lack `Identify`, and are about to be asked for their layout instead.
-        self._lack_identify: set[int] = set()
 
     def question(self, endpoint: int, now: float) -> wire.Method | None:
         """The method to call before the endpoint gets a request, or None if it may get the request now. The
@@ -56,37 +54,31 @@ class KnownCluster:
         if now < self._answered_at.get(endpoint, -math.inf) + TRUSTED_FOR and now < self._ask_at[endpoint]:
             return None
         self._open[endpoint] = now
-        return wire.IDENTIFY_BY_LAYOUT if endpoint in self._lack_identify else wire.IDENTIFY
+        return wire.IDENTIFY
 
     def being_asked(self, now: float) -> set[int]:
         """The endpoints for whose answer to a question some request waits."""
         return {endpoint for endpoint, at in self._open.items() if now < at + QUESTION_AWAITED}
 
-    def check(
-        self, endpoint: int, address: str, question: wire.Method, answer: Any, now: float
-    ) -> FailedAttempt | None:
+    def check(self, endpoint: int, address: str, answer: Any, now: float) -> FailedAttempt | None:
         """Takes the answer to a `question`. Returns a failure if the request must go to another endpoint."""
         self._open.pop(endpoint, None)
-        self._lack_identify.discard(endpoint)
         ask_at = math.inf
         if not isinstance(answer, FailedAttempt):
-            founding_id = answer.founding_id if question is wire.IDENTIFY else ""
-            if self.is_other(answer.cluster_id, founding_id):
+            if self.is_other(answer.cluster_id, answer.founding_id):
+                other, own = _name(answer.cluster_id, answer.founding_id), _name(self._cluster_id, self._founding_id)
                 message = (
-                    f"{address}: this node belongs to cluster {_name(answer.cluster_id, founding_id)}, but the client "
-                    f"belongs to cluster {_name(self._cluster_id, self._founding_id)}; nothing was sent"
+                    f"{address}: this node belongs to cluster {other}, but the client belongs to cluster {own}; "
+                    "nothing was sent"
                 )
                 return wire.other_cluster(message)
-            self._remember(answer.cluster_id, founding_id)
-            if question is wire.IDENTIFY and not founding_id:
+            self._remember(answer.cluster_id, answer.founding_id)
+            if not answer.founding_id:
                 ask_at = now + ASK_AGAIN_AFTER
         elif answer.code not in FORBIDDEN or (answer.code == "UNAUTHENTICATED" and answer.details):
             # A node that refuses the login would refuse the request too. Only the answers of nodes have details.
             return dataclasses.replace(answer, applied=Applied.NO)
-        elif question is wire.IDENTIFY:
-            self._lack_identify.add(endpoint)
-            return None
-        # A proxy that allows neither question passes too, because the client can't tell its cluster.
+        # A proxy that does not allow the question passes too, because the client can't tell its cluster.
         self._answered_at[endpoint] = now
         self._ask_at[endpoint] = ask_at
         return None

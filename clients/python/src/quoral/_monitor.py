@@ -23,10 +23,8 @@ from ._credentials import Credentials
 from ._decide import FailedAttempt
 from ._directory import host_and_port
 from ._forks import GUARD
-from ._identity import FORBIDDEN
 from ._log import log
 from .errors import Applied
-from .v1.cluster_pb2 import IdentifyResponse
 
 #: Seconds that a probe may take, with its connection.
 PROBE_TIMEOUT = 2.0
@@ -126,13 +124,8 @@ class Monitor:
 
     def _probe(self, endpoint: int, channel: grpc.Channel) -> None:
         began = time.monotonic()
-        answer = self._ask(channel, wire.IDENTIFY)
+        answer = self._identify(channel)
         took = time.monotonic() - began
-        if isinstance(answer, FailedAttempt) and answer.code in FORBIDDEN and not answer.details:
-            # A node of release 0.1.0 lacks that call, and a proxy may forbid it.
-            answer = self._ask(channel, wire.IDENTIFY_BY_LAYOUT)
-            if not isinstance(answer, FailedAttempt):
-                answer = IdentifyResponse(cluster_id=answer.cluster_id)
         is_interrupted = isinstance(answer, FailedAttempt) and answer.code == "CANCELLED"
         if is_interrupted or (isinstance(answer, FailedAttempt) and not answer.sent):
             self._unconnected.add(endpoint)
@@ -144,12 +137,13 @@ class Monitor:
             self._core.probed(endpoint, answer, took)
         self._has_news.set()
 
-    def _ask(self, channel: grpc.Channel, question: wire.Method) -> Any:
+    def _identify(self, channel: grpc.Channel) -> Any:
         """Returns the answer, or a `FailedAttempt`."""
         metadata = self._core.metadata() + self._credentials.metadata
         try:
             with GUARD.calling(channel):
-                return channels.stub(channel, question)(question.request(), timeout=PROBE_TIMEOUT, metadata=metadata)
+                identify = channels.stub(channel, wire.IDENTIFY)
+                return identify(wire.IDENTIFY.request(), timeout=PROBE_TIMEOUT, metadata=metadata)
         except grpc.RpcError as error:
             return channels.failed_attempt(error, self._credentials)
         except ValueError:

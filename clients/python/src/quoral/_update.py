@@ -55,8 +55,7 @@ class Update:
                 yield from self._prepare_retry(failed)
                 return None
             except QuoralError as error:
-                is_not_cas = error.code == "UNIMPLEMENTED" or NOT_CAS in error.message
-                if conflicts is not None or error.applied is Applied.MAYBE or not is_not_cas:
+                if conflicts is not None or error.applied is Applied.MAYBE or NOT_CAS not in error.message:
                     raise
         return (yield from self._core.put(put, self._deadline, self._token))
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 import random
-from dataclasses import replace
 
 from . import _check as check
 from . import _wire as wire
@@ -96,8 +95,6 @@ class Watcher:
         # gRPC libraries use this code too, but only a node adds details.
         if failure.code == "OUT_OF_RANGE" and failure.details is not None:
             raise FeedGap(f"{failure.code}: {failure.message}", code=failure.code, details=failure.details)
-        if failure.code == "UNIMPLEMENTED":
-            failure = replace(failure, message=wire.NO_FEEDS)
         if failure.code == "UNAUTHENTICATED" and self._may_log_in_again:
             # A node ends a stream when its token is revoked. After this wait, the token file is read again.
             self._may_log_in_again = False

@@ -9,7 +9,6 @@ import math
 import os
 import re
 import time
-from dataclasses import replace
 from typing import Any, Dict, Iterator, Optional, Sequence, Tuple, Type, Union
 
 import grpc
@@ -43,12 +42,6 @@ AnyItem = Union[Item, ConditionalItem]
 
 #: A timed request id begins with these bytes. It lets a cas key forget old ids without applying a write twice.
 TIMED_ID = b"\x51\xc5"
-#: Part of a node's message for an item of a batch whose kind it does not know.
-UNKNOWN_ITEM = "is missing: must be a put"
-TOO_OLD = "the node does not know conditional writes: upgrade all nodes, and use a keyspace with conflicts = \"cas\""
-NO_FEEDS = "the node does not know feeds: upgrade all nodes"
-NO_INDEXES = "the node runs a release without indexes, and must be upgraded"
-NO_TRANSACTIONS = "the node runs a release without transactions, and must be upgraded"
 LEVELS = {"one": kv_pb2.ONE, "quorum": kv_pb2.QUORUM, "all": kv_pb2.ALL}
 CODES: Dict[int, str] = {code.value[0]: code.name for code in grpc.StatusCode}
 DETAILS_KEY = "grpc-status-details-bin"
@@ -116,8 +109,6 @@ LIST = Method("Cluster", "ListKeyspaces", cluster_pb2.ListKeyspacesRequest, clus
 STATUS = Method("Cluster", "Status", cluster_pb2.StatusRequest, cluster_pb2.StatusResponse)
 LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
 IDENTIFY = Method("Cluster", "Identify", cluster_pb2.IdentifyRequest, cluster_pb2.IdentifyResponse)
-#: `LAYOUT`, when it is called to learn the cluster of a node that lacks `IDENTIFY`.
-IDENTIFY_BY_LAYOUT = Method("Cluster", "Layout", cluster_pb2.LayoutRequest, cluster_pb2.LayoutResponse)
 QUERY = Method("Indexes", "Query", index_pb2.QueryRequest, index_pb2.QueryResponse)
 CREATE_INDEX = Method("Indexes", "CreateIndex", index_pb2.CreateIndexRequest, index_pb2.CreateIndexResponse)
 LIST_INDEXES = Method("Indexes", "ListIndexes", index_pb2.ListIndexesRequest, index_pb2.ListIndexesResponse)
@@ -527,18 +518,6 @@ def failed_call(code: str, message: str, details: Optional[bytes]) -> FailedAtte
     return FailedAttempt(code, message, Applied.MAYBE)
 
 
-def explained(failure: FailedAttempt, method: Method) -> FailedAttempt:
-    """Adds what the failure's code means for this method."""
-    if failure.code == "UNIMPLEMENTED":
-        if method.response is kv_pb2.ConditionalResponse:
-            return replace(failure, message=TOO_OLD)
-        if method in INDEXES:
-            return replace(failure, message=NO_INDEXES)
-        if method in TRANSACTIONS:
-            return replace(failure, message=NO_TRANSACTIONS)
-    return failure
-
-
 def other_cluster(message: str) -> FailedAttempt:
     """The failure at a node of another cluster. Like a refused connection, it has cost the cluster nothing."""
     return FailedAttempt("UNAVAILABLE", message, Applied.NO, sent=False, is_other_cluster=True)
@@ -548,8 +527,6 @@ def failed_item(error: kv_pb2.RequestError) -> FailedAttempt:
     """Why an item of a batch failed."""
     code = CODES.get(error.code, "UNKNOWN")
     applied, details = _from_failure(error.failure)
-    if code == "INVALID_ARGUMENT" and UNKNOWN_ITEM in error.message:
-        return FailedAttempt("UNIMPLEMENTED", TOO_OLD, applied, details)
     delay = error.retry_delay_ms / 1000 if error.retry_delay_ms else None
     return FailedAttempt(code, error.message, applied, details, delay)
 

@@ -618,7 +618,7 @@ class Client(_KeyRequests):
         in_progress: Set[asyncio.Task[core.Ended]] = set()
         try:
             while True:
-                if self._next_check and ended and ended[0].method in (wire.IDENTIFY, wire.IDENTIFY_BY_LAYOUT):
+                if self._next_check and ended and ended[0].method is wire.IDENTIFY:
                     self._next_check.set_result(None)
                     self._next_check = None
                 try:

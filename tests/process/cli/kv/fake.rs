@@ -45,7 +45,7 @@ pub struct State {
     pub last_get: Option<GetRequest>,
     /// The client addresses that `status` reports.
     pub told: Vec<String>,
-    /// The id that `layout` reports.
+    /// The id that `identify` and `layout` report.
     pub cluster_id: String,
     pub page: usize,
     /// The number of scans that have begun.
@@ -491,9 +491,10 @@ impl Cluster for Fake {
         Ok(Response::new(LayoutResponse { cluster_id, members, ..Default::default() }))
     }
 
-    /// Like a node of release 0.1.0, a fake node lacks this call, and ignores the cluster that a call names.
+    /// A fake node tells its cluster, but ignores the cluster that a call names.
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
-        Err(Status::unimplemented("identify"))
+        let cluster_id = lock(&self.0).cluster_id.clone();
+        Ok(Response::new(IdentifyResponse { cluster_id, founding_id: "1".into() }))
     }
 
     async fn change_nodes(&self, _: Request<ChangeNodesRequest>) -> Result<Response<PlanResponse>, Status> {

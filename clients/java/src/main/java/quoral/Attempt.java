@@ -89,12 +89,6 @@ final class Attempt implements Pulse.Waiter {
     return firstAnswer(node.start(method, request, deadline));
   }
 
-  /** Fails with {@code olderNode} if the node does not know the method. */
-  <Q, R> CompletableFuture<R> call(MethodDescriptor<Q, R> method, Q request, Status olderNode) {
-    return call(method, request).exceptionallyCompose(error -> CompletableFuture.failedFuture(
-        Status.fromThrowable(error).getCode() == olderNode.getCode() ? olderNode.asRuntimeException() : error));
-  }
-
   /** The future succeeds for at most one of the attempts in progress, so what follows it needs no lock. */
   <R> CompletableFuture<R> firstAnswer(Call<R> call) {
     carriedBy(call);

@@ -191,7 +191,7 @@ final class Directory {
     node.start(ClusterGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), Deadline.after(5, TimeUnit.SECONDS)).next()
         .thenAccept(this::learn)
         .whenComplete((learnt, error) -> {
-          // A node of an old release refuses a user without the right `monitor`. Asking soon would not help.
+          // Asking soon does not bring a missing right.
           if (error != null && Status.fromThrowable(error).getCode() != Status.Code.PERMISSION_DENIED) {
             askWithin(1);
           }

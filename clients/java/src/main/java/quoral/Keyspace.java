@@ -206,7 +206,7 @@ public final class Keyspace {
 
   private <Q, A, R> CompletableFuture<R> callIndexes(
       Retry.Kind kind, MethodDescriptor<Q, A> method, Q request, Function<A, R> result) {
-    return run(op -> Retry.request(op, name.hashCode(), kind, at -> Query.call(at, method, request)).thenApply(result));
+    return run(op -> Retry.request(op, name.hashCode(), kind, at -> at.call(method, request)).thenApply(result));
   }
 
   private <R> CompletableFuture<R> send(Request<R, ?> request) {

@@ -21,7 +21,6 @@ import quoral.v1.ClockReading;
 import quoral.v1.ClusterGrpc;
 import quoral.v1.IdentifyRequest;
 import quoral.v1.IdentifyResponse;
-import quoral.v1.LayoutRequest;
 
 /**
  * One address. It gets requests only after it has answered a probe, which is {@code Identify}, on its present connection.
@@ -232,22 +231,10 @@ final class Node {
     }
   }
 
-  private CompletableFuture<IdentifyResponse> askForIds(Deadline deadline) {
-    return timed(ClusterGrpc.getIdentifyMethod(), IdentifyRequest.getDefaultInstance(), deadline)
-        .exceptionallyCompose(error -> {
-          if (Status.fromThrowable(error).getCode() != Status.Code.UNIMPLEMENTED) {
-            return CompletableFuture.failedFuture(error);
-          }
-          // A node of release 0.1.0 tells its cluster only here.
-          return timed(ClusterGrpc.getLayoutMethod(), LayoutRequest.getDefaultInstance(), deadline)
-              .thenApply(layout -> IdentifyResponse.newBuilder().setClusterId(layout.getClusterId()).build());
-        });
-  }
-
   /** Notes the round trip of only the call. On a busy machine, the waits for threads around it would make a near node seem far. */
-  private <Q, A> CompletableFuture<A> timed(MethodDescriptor<Q, A> method, Q request, Deadline deadline) {
+  private CompletableFuture<IdentifyResponse> askForIds(Deadline deadline) {
     long began = System.nanoTime();
-    return start(method, request, deadline).next().thenApply(answer -> {
+    return start(ClusterGrpc.getIdentifyMethod(), IdentifyRequest.getDefaultInstance(), deadline).next().thenApply(answer -> {
       roundTrips.add(System.nanoTime() - began);
       return answer;
     });

@@ -1,11 +1,8 @@
 package quoral;
 
 import com.google.protobuf.ByteString;
-import io.grpc.MethodDescriptor;
-import io.grpc.Status;
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import quoral.v1.IndexesGrpc;
 import quoral.v1.QueryRequest;
@@ -13,9 +10,6 @@ import quoral.v1.QueryResponse;
 
 /** Chooses rows by the field of an index, in the order of their terms. A term must meet all conditions. */
 public final class Query {
-  private static final Status OLDER_NODE =
-      Status.UNIMPLEMENTED.withDescription("the node runs a release without indexes, and must be upgraded");
-
   private final QueryRequest.Builder request = QueryRequest.newBuilder().setLimit(Long.MAX_VALUE);
 
   /** Takes the name of the index. */
@@ -113,11 +107,6 @@ public final class Query {
     return text;
   }
 
-  /** One attempt of a call of the service {@code Indexes}. */
-  static <Q, A> CompletableFuture<A> call(Attempt at, MethodDescriptor<Q, A> method, Q message) {
-    return at.call(method, message, OLDER_NODE);
-  }
-
   /** The function makes the elements of a page. */
   static final class Reader<T> extends Paged<T> {
     private final QueryRequest.Builder request;
@@ -132,7 +121,7 @@ public final class Query {
     @Override
     Progress readPage(long limit) {
       request.setLimit(limit);
-      QueryResponse page = read(at -> call(at, IndexesGrpc.getQueryMethod(), request.setTimeoutMs(at.timeoutMs()).build()));
+      QueryResponse page = read(at -> at.call(IndexesGrpc.getQueryMethod(), request.setTimeoutMs(at.timeoutMs()).build()));
       request.setCursor(page.getCursor());
       fetched.addAll(elements.apply(new QueryPage(page)));
       return new Progress(page.getRowsCount(), page.getCursor());

@@ -27,7 +27,7 @@ public final class TransactGet {
     Check.that(request.getKeysCount() > 0, "a transaction needs at least 1 key");
     TransactGetRequest message = request.clone().setKeyspace(op.keyspace).build();
     return Retry.request(op, message.getKeys(0).getKey().hashCode(), Retry.Kind.READ,
-        at -> at.call(KvGrpc.getTransactGetMethod(), message.toBuilder().setTimeoutMs(at.timeoutMs()).build(), Transaction.OLDER_NODE))
+        at -> at.call(KvGrpc.getTransactGetMethod(), message.toBuilder().setTimeoutMs(at.timeoutMs()).build()))
         .thenApply(answer -> answer.getValuesList().stream().map(TransactGet::valueOf).toList());
   }
 

@@ -1,6 +1,5 @@
 package quoral;
 
-import io.grpc.Status;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Predicate;
@@ -16,8 +15,6 @@ import quoral.v1.TransactResult;
  */
 public final class Transaction {
   static final int KEYS_MAX = 100;
-  static final Status OLDER_NODE =
-      Status.UNIMPLEMENTED.withDescription("the node runs a release without transactions, and must be upgraded");
 
   private final TransactRequest.Builder request = TransactRequest.newBuilder();
 
@@ -38,7 +35,7 @@ public final class Transaction {
     Check.that(request.getActionsCount() > 0, "a transaction needs at least 1 action");
     TransactRequest message = request.clone().setKeyspace(op.keyspace).setRequestId(Item.newId()).build();
     return Retry.request(op, message.getActions(0).getKey().hashCode(), Retry.Kind.REPEATABLE_WRITE,
-        at -> at.call(KvGrpc.getTransactMethod(), message.toBuilder().setTimeoutMs(at.timeoutMs()).build(), OLDER_NODE))
+        at -> at.call(KvGrpc.getTransactMethod(), message.toBuilder().setTimeoutMs(at.timeoutMs()).build()))
         .thenApply(Transaction::results);
   }
 

@@ -116,12 +116,6 @@ class FailoverTest {
     assertEquals(List.of(), keyspace.transact(new Transaction().with(new Add("a", 1))).join());
   }
 
-  @Test
-  void aNodeWithoutTransactionsMustBeUpgraded() {
-    var read = keyspace.transactGet(new TransactGet().with(new Get("a")));
-    assertTrue(read.handle((values, error) -> error).join().getMessage().contains("upgraded"));
-  }
-
   @RepeatedTest(20)
   void givenNamesBehindOneProxyStayApart() throws IOException {
     String port = one.address().substring(one.address().lastIndexOf(':'));

@@ -167,14 +167,11 @@ class FuturesTest {
   }
 
   @Test
-  void queriesAreCheckedAndAnOlderNodeIsNamed() {
+  void queriesAreChecked() {
     Query query = new Query("index");
     assertThrows(IllegalArgumentException.class, () -> query.end(Double.POSITIVE_INFINITY));
     assertThrows(IllegalArgumentException.class, () -> query.cursor(ByteString.EMPTY));
-    for (var call : List.of(keyspace.countQuery(query.start(-1e300).end(new BigDecimal("1e400"))), keyspace.indexes(),
-        keyspace.createIndex(new NewIndex("index", "field")), keyspace.dropIndex("index"))) {
-      assertTrue(errorOf(call).getMessage().endsWith("must be upgraded"));
-    }
+    query.start(-1e300).end(new BigDecimal("1e400"));
     assertEquals(0, keyspace.countQuery(query.limit(0)).join());
   }
 
