@@ -14,7 +14,8 @@ use std::time::Instant;
 
 use quoral::antientropy::exchange::*;
 use quoral::antientropy::forest::*;
-use quoral::antientropy::records::{StoredRecords, list};
+use quoral::antientropy::ranges::ListedRange;
+use quoral::antientropy::records::{StoredRecords, Within, list, span_of};
 use quoral::antientropy::tree::{Salt, TreeNode};
 use quoral::machine::Machine as _;
 use quoral::storage::memory::MemoryStorage;

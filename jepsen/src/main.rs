@@ -71,7 +71,7 @@ struct Common {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     founders: Option<u64>,
     /// Put the nodes into the zones a, b and c in turn, with these round trips in milliseconds.
-    #[arg(long, value_name = "A-B,A-C,B-C", conflicts_with = "old_binary")]
+    #[arg(long, value_name = "A-B,A-C,B-C")]
     regions: Option<Regions>,
     /// The `runtime.threads` of each node. A node has one shard for each thread, up to four. [default: the number of cores]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=64))]

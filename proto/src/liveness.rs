@@ -14,7 +14,7 @@
 //! A heartbeat or a ping must not land inside another frame. The crate h2 flushes only after whole frames, so they are written only
 //! between a flush and the next write.
 //!
-//! Caveat: nodes of release 0.1.0 and HTTP/2 proxies send no heartbeats. A message to them must arrive within the patience.
+//! Caveat: HTTP/2 proxies send no heartbeats. A message to them must arrive within the patience.
 
 use std::future::Future as _;
 use std::io::{self, IoSlice};

@@ -87,7 +87,6 @@ const OPERATIONS: Envelope = Envelope {
         limit(&[16, 2], "fetch_items.nodes", TREE_NODES, Elements),
         limit(&[16, 2, 3], "fetch_items.nodes.prints", 4 * LISTED, Bytes),
         limit(&[18, 1], "ask_copies.trees", TREES, Elements),
-        limit(&[30, 2], "hold_dead.records", DEAD_RECORDS, Elements),
         limit(&[31, 2], "purge_dead.records", DEAD_RECORDS, Elements),
         limit(&[34, 2], "judge_dead.records", DEAD_RECORDS, Elements),
     ],

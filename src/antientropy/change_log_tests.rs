@@ -25,7 +25,6 @@ impl Node {
     /// All records are written, and their sums are stored.
     fn new() -> Node {
         let mut node = Node { storage: MemoryStorage::default(), forest: Forest::default() };
-        node.forest.allow_log();
         (0..RECORDS).for_each(|number| node.write(number, Some(1), false));
         node.tend(usize::MAX);
         node.storage.sync().expect("synced");
@@ -80,7 +79,6 @@ impl Node {
 
     fn start(&mut self) {
         self.forest = Forest::load(&self.storage).expect("read");
-        self.forest.allow_log();
     }
 
     /// Starts without a clean stop, checks the sums, and returns how many records were read for them.

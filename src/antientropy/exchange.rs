@@ -9,10 +9,9 @@
 //!    both have a version of a key, only the newer one is sent ([`resolve`]). The next list is sent after all
 //!    these records are stored, so the records of at most one list are on their way.
 //! 3. Nodes that the other replica did not get to are listed again.
-//! 4. If a node has too many records for a list, its children are compared, below a leaf by the fingerprints
-//!    of the records. The same is done if a list was answered only in part and hardly any of it could be
-//!    repaired. If there is nothing below the node, that part is left out, and the exchange does not count as
-//!    complete. If the cluster's level allows it, the driver lists such a leaf in parts instead (`ranges.rs`).
+//! 4. If a node has too many records for a list, its children are compared. The same is done if a list was
+//!    answered only in part and hardly any of it could be repaired. A leaf has no children, so the driver
+//!    lists it in parts instead (`ranges.rs`).
 //! 5. The exchange ends when nothing is left to compare, or at the first failure. The next exchange finds
 //!    what was not repaired, because the trees still differ there.
 //!
@@ -27,9 +26,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::forest::{Forest, Listed};
-use super::records::{Records, leaf_children, list};
-use super::tree::{LEAF_BITS, Salt, Sum, TreeNode};
+use super::forest::Listed;
+use super::records::{Records, list};
+use super::tree::{LEAF_BITS, Salt, TreeNode};
 use crate::canary::{self, Canary};
 use crate::machine::Machine;
 use crate::storage::StorageError;
@@ -165,8 +164,6 @@ pub struct Exchange {
     asked: Vec<TreeNode>,
     received: u64,
     sent: u64,
-    /// Whether the exchange has left out some records of a tree node, so that it is not complete.
-    missed: bool,
     over: bool,
 }
 
@@ -192,7 +189,6 @@ impl Exchange {
             asked: Vec::new(),
             received: 0,
             sent: 0,
-            missed: false,
             over: false,
         }
     }
@@ -214,7 +210,7 @@ impl Exchange {
         self.asked = stack.split_off(stack.len().saturating_sub(NODES));
         self.asked.reverse();
         match (self.asked.is_empty(), is_list) {
-            (true, _) => self.finish(!self.missed, effects),
+            (true, _) => self.finish(true, effects),
             (false, true) => effects.push(Effect::List(self.asked.clone())),
             (false, false) => effects.push(Effect::Compare(self.asked.clone())),
         }
@@ -226,6 +222,7 @@ impl Exchange {
     fn compare_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         let mut asked = std::mem::take(&mut self.asked).into_iter();
         let Some(node) = asked.next() else { return false };
+        assert!(!node.is_leaf(), "a large leaf must be listed in parts");
         self.list.extend(asked.rev());
         self.asked = vec![node];
         effects.push(Effect::Compare(vec![node]));
@@ -267,15 +264,10 @@ impl Machine for Exchange {
                 self.sent += sent;
                 // If the same tree node was listed again, the answer would be nearly the same.
                 let is_stuck = nodes == 0 && received + sent < LIST_FEW;
-                if is_stuck && self.asked.first().is_some_and(|node| node.fan_out() > 0) {
-                    self.compare_first(effects);
+                if is_stuck && self.compare_first(effects) {
                     return;
                 }
-                // If nothing was repaired, the tree node must not be listed again, or the exchange would
-                // never end.
-                let is_left = nodes == 0 && received + sent == 0;
-                self.missed |= is_left;
-                let rest = std::mem::take(&mut self.asked).into_iter().skip(nodes + usize::from(is_left));
+                let rest = std::mem::take(&mut self.asked).into_iter().skip(nodes);
                 self.list.extend(rest.rev());
             }
             Event::Failed => return self.finish(false, effects),
@@ -308,22 +300,6 @@ pub fn sections(differ: Vec<TreeNode>) -> Vec<Vec<TreeNode>> {
         return vec![differ];
     }
     differ.chunks(differ.len() / SECTIONS).map(<[_]>::to_vec).collect()
-}
-
-/// The short sums of the children of a node, on this replica; `None` while a region of the tree is being
-/// rebuilt. The argument `kept` returns the sums that the forest has in memory, see [`kept_children`].
-pub fn children_of(
-    forest: &dyn Fn(TreeId, TreeNode) -> Option<Vec<Sum>>,
-    records: &dyn Records,
-    tree_id: TreeId,
-    node: TreeNode,
-    salt: Salt,
-) -> Result<Option<Vec<u64>>, StorageError> {
-    let sums = match node.is_leaf() {
-        true => Some(leaf_children(records, tree_id, node)?),
-        false => forest(tree_id, node),
-    };
-    Ok(sums.map(|sums| sums.into_iter().map(|sum| sum.short(salt)).collect()))
 }
 
 /// The children of `node` whose sums differ between the two replicas.
@@ -417,10 +393,7 @@ pub fn own_lists(
         if !lists.is_empty() && now() > until {
             break;
         }
-        // The records of a bucket are always listed, because a bucket has no children that could be compared
-        // instead.
-        let most = if node.fan_out() == 0 { usize::MAX } else { LIST_MAX };
-        let Some(listed) = list(records, tree_id, *node, most)? else { break };
+        let Some(listed) = list(records, tree_id, *node, LIST_MAX)? else { break };
         all += listed.len();
         if !lists.is_empty() && all > LIST_ALL {
             break;
@@ -529,11 +502,6 @@ pub fn resolve(
         }
     }
     resolved
-}
-
-/// Returns the function with which [`children_of`] reads sums from the forest.
-pub fn kept_children(forest: &Forest) -> impl Fn(TreeId, TreeNode) -> Option<Vec<Sum>> {
-    |tree_id, node| forest.children(tree_id, node)
 }
 
 #[cfg(test)]

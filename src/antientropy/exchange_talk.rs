@@ -62,8 +62,7 @@ impl Replica {
     }
 
     pub fn children(&self, node: TreeNode, salt: Salt) -> Vec<u64> {
-        let kept = kept_children(&self.forest);
-        children_of(&kept, &self.records(), PLACE, node, salt).expect("read").expect("whole")
+        self.forest.children(PLACE, node).expect("whole").into_iter().map(|sum| sum.short(salt)).collect()
     }
 
     pub fn all(&self) -> BTreeMap<Vec<u8>, [u8; 8]> {
@@ -181,7 +180,9 @@ pub fn list_nodes(
     let salt = cost.salt;
     for node in nodes {
         let Some(mine) = list(&a.records(), PLACE, *node, LIST_MAX).expect("read") else {
-            if done == 0 {
+            if done == 0 && node.is_leaf() {
+                return list_in_ranges(a, b, *node, settling, cost);
+            } else if done == 0 {
                 return Event::TooMany;
             }
             break;
@@ -190,30 +191,79 @@ pub fn list_nodes(
         if done > 0 && listed > LIST_ALL {
             break;
         }
-        cost.longest = cost.longest.max(mine.len());
-        cost.bytes += 3 + salt.width() * mine.len();
-        let shorts: Vec<u64> = mine.iter().map(|record| salt.shorten(record.item)).collect();
+        let shorts = shorten(&mine, cost);
         let compared = compare_items(&b.records(), PLACE, *node, &shorts, 1_000, salt).expect("read");
-        let lacking = compared.lacking.last().map_or(0, |last| last / 8 + 1);
-        cost.bytes += lacking + (salt.width() + 8) * compared.extra.len();
-        let resolved = resolve(Conflicts::Lww, &mine, salt, &compared, settling);
-        cost.bytes += salt.width() * resolved.fetch.len();
-        let all = list(&b.records(), PLACE, *node, usize::MAX).expect("read").expect("no limit");
-        for record in all.iter().filter(|record| resolved.fetch.contains(&record.key_fingerprint(salt))) {
-            let version = b.get(&record.storage_key).expect("listed");
-            received += 1;
-            cost.vain += u64::from(!a.merge(&record.storage_key, version));
+        if done == 0 && node.is_leaf() && !compared.whole {
+            return list_in_ranges(a, b, *node, settling, cost);
         }
-        for key in resolved.send.iter().chain(&resolved.send_merged) {
-            sent += 1;
-            cost.vain += u64::from(!b.merge(key, a.get(key).expect("listed")));
-        }
+        let (got, given) = repair([a, b], *node, &mine, &compared, settling, cost);
+        received += got;
+        sent += given;
         if !compared.whole {
             break;
         }
         done += 1;
     }
     Event::Listed { nodes: done, received, sent }
+}
+
+fn list_in_ranges(
+    a: &mut Replica,
+    b: &mut Replica,
+    leaf: TreeNode,
+    settling: &Settling,
+    cost: &mut Cost,
+) -> Event {
+    let mut rest = span_of(PLACE, leaf);
+    let mut received = 0;
+    let mut sent = 0;
+    while rest.from < rest.to {
+        let own = Within { stored: a.records(), span: &rest };
+        let own = ListedRange::first(&own, PLACE, leaf, &rest).expect("read");
+        let shorts = shorten(&own.records, cost);
+        let theirs = Within { stored: b.records(), span: &own.span };
+        let compared = compare_in_order(&theirs, PLACE, leaf, &shorts, 1_000, cost.salt).expect("read");
+        let own = own.covered_by(&compared).expect("a sound answer");
+        let (got, given) = repair([a, b], leaf, &own.records, &compared, settling, cost);
+        received += got;
+        sent += given;
+        rest.from = own.span.to;
+    }
+    Event::Listed { nodes: 1, received, sent }
+}
+
+fn shorten(mine: &[Listed], cost: &mut Cost) -> Vec<u64> {
+    cost.longest = cost.longest.max(mine.len());
+    cost.bytes += 3 + cost.salt.width() * mine.len();
+    mine.iter().map(|record| cost.salt.shorten(record.item)).collect()
+}
+
+/// Returns how many records the first replica has received, and how many it has sent.
+fn repair(
+    [a, b]: [&mut Replica; 2],
+    node: TreeNode,
+    mine: &[Listed],
+    compared: &ItemsCompared,
+    settling: &Settling,
+    cost: &mut Cost,
+) -> (u64, u64) {
+    let salt = cost.salt;
+    let lacking = compared.lacking.last().map_or(0, |last| last / 8 + 1);
+    cost.bytes += lacking + (salt.width() + 8) * compared.extra.len();
+    let resolved = resolve(Conflicts::Lww, mine, salt, compared, settling);
+    cost.bytes += salt.width() * resolved.fetch.len();
+    let all = list(&b.records(), PLACE, node, usize::MAX).expect("read").expect("no limit");
+    let mut received = 0;
+    for record in all.iter().filter(|record| resolved.fetch.contains(&record.key_fingerprint(salt))) {
+        received += 1;
+        cost.vain += u64::from(!a.merge(&record.storage_key, b.get(&record.storage_key).expect("listed")));
+    }
+    let mut sent = 0;
+    for key in resolved.send.iter().chain(&resolved.send_merged) {
+        sent += 1;
+        cost.vain += u64::from(!b.merge(key, a.get(key).expect("listed")));
+    }
+    (received, sent)
 }
 
 /// Writes the same records to both replicas.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::super::records::{StoredRecords, list};
+use super::super::forest::Forest;
+use super::super::ranges::ListedRange;
+use super::super::records::{StoredRecords, Within, list, span_of};
 use super::*;
 use crate::storage::memory::MemoryStorage;
 use crate::storage::{Batch, Storage as _, schema};
@@ -100,8 +102,7 @@ fn a_tree_is_divided_only_if_all_children_of_its_root_differ() {
     assert_eq!(effects, [Effect::Compare(all[4..8].to_vec())]);
 }
 
-/// Three thousand sort keys of one partition key are in one leaf. The exchange finds the one that differs
-/// without listing them all.
+/// Three thousand sort keys of one partition key are in one leaf. The exchange sends only the one that differs.
 #[test]
 fn a_large_leaf_is_compared_by_its_records() {
     let mut a = Replica::default();
@@ -110,7 +111,7 @@ fn a_large_leaf_is_compared_by_its_records() {
     a.merge(&sort_key(77), 2_u64.to_be_bytes());
     let cost = talk(&mut a, &mut b, |_, _| {});
     assert_eq!(a.all(), b.all());
-    assert!(cost.longest < 100 && cost.bytes < 6_000, "{cost:?}");
+    assert!(cost.longest <= LIST_MAX && cost.records == 1, "{cost:?}");
     // Only one replica has records. The exchange sends them in batches.
     let mut empty = Replica::default();
     let cost = talk(&mut empty, &mut a, |_, _| {});
@@ -249,8 +250,7 @@ fn what_is_stamped_far_ahead_is_not_left_out() {
 }
 
 /// Thousands of records that are too new come before one that is old enough. The exchange still finds the old
-/// one, because it looks at the parts of the leaf separately. If all records are in one part, it does not
-/// find the old one, and reports that it is not complete.
+/// one, because it looks at the parts of the leaf separately.
 #[test]
 fn what_stands_behind_many_that_are_too_new_is_found() {
     const LAST: u32 = 999_999;
@@ -267,27 +267,11 @@ fn what_stands_behind_many_that_are_too_new_is_found() {
         (Some(5_u64.to_be_bytes()), 1, true),
         "{cost:?}"
     );
-
-    let bucket = |n: u32, version: u64| {
-        let digest = summary_of(&[], &version.to_be_bytes()).expect("8 bytes").digest;
-        super::super::tree::RecordFingerprint::of(&sort_key(n), digest).0 >> 120
-    };
-    let mut a = Replica::default();
-    let mut b = Replica::default();
-    let of_one = (10_000..).filter(|n| bucket(*n, 50) == bucket(LAST, 5)).take(1_000);
-    of_one.for_each(|n| assert!(b.merge(&sort_key(n), 50_u64.to_be_bytes())));
-    b.merge(&sort_key(LAST), 5_u64.to_be_bytes());
-    fill([&mut a, &mut b], (0..1).map(key));
-    let cost = talk_of(salt(), &settling, &mut a, &mut b, |_, _| {});
-    assert_eq!((a.get(&sort_key(LAST)), cost.whole), (None, false), "{cost:?}");
 }
 
 /// Both replicas have records that the other lacks, and some ranges have more of them than fit into an answer.
 #[test]
 fn ranges_find_all_differences_of_a_large_leaf_in_few_reads() {
-    use super::super::ranges::ListedRange;
-    use super::super::records::{Within, span_of};
-
     let mut a = Replica::default();
     let mut b = Replica::default();
     (0..3_000).for_each(|number| assert!(a.merge(&sort_key(2 * number), 1_u64.to_be_bytes())));

@@ -117,7 +117,6 @@ pub struct Forest {
     in_doubt: RegionSet,
     /// Those of them that may be stored with a base, so that their changes must be logged.
     logged: RegionSet,
-    may_log: bool,
     /// The positions of the entries of the log.
     log: Range<u64>,
     /// The payments of debts that are not logged yet.
@@ -443,7 +442,7 @@ impl Forest {
         )
     }
 
-    /// The sum of a tree node that is not a bucket; `None` while a region of the tree is being rebuilt.
+    /// The sum of a tree node; `None` while a region of the tree is being rebuilt.
     pub fn sum(&self, tree_id: TreeId, node: TreeNode) -> Option<Sum> {
         self.is_whole(tree_id).then(|| self.trees.get(&tree_id).map_or(Sum::default(), |tree| tree.sum(node)))
     }
@@ -456,10 +455,9 @@ impl Forest {
         self.sum(tree_id, TreeNode::leaf_of(slot))
     }
 
-    /// The sums of a tree node's children, in order; `None` while a region of the tree is being rebuilt. Also
-    /// `None` for a leaf, whose children are computed from the records: see [`super::records`].
+    /// The sums of a tree node's children, in order; `None` while a region of the tree is being rebuilt.
     pub fn children(&self, tree_id: TreeId, node: TreeNode) -> Option<Vec<Sum>> {
-        if !self.is_whole(tree_id) || node.is_leaf() {
+        if !self.is_whole(tree_id) {
             return None;
         }
         let tree = self.trees.get(&tree_id);

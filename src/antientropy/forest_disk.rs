@@ -86,11 +86,6 @@ impl Forest {
         Ok(forest)
     }
 
-    /// From now on, the changes of large regions are logged.
-    pub fn allow_log(&mut self) {
-        self.may_log = true;
-    }
-
     /// The write that marks the region of a record as "in doubt". It must come before a write to the record under `storage_key` for
     /// which [`Forest::before_writes`] is not used. `None` if the region is marked already.
     pub fn before_write(&self, storage_key: &[u8]) -> Option<Write> {
@@ -154,7 +149,7 @@ impl Forest {
 
     /// `None` if the region must not be logged.
     fn base(&self, tree_id: TreeId, number: u8, since: u64) -> Option<Base> {
-        if !self.may_log || self.with_damage.contains(&(tree_id, number)) {
+        if self.with_damage.contains(&(tree_id, number)) {
             return None;
         }
         let region = self.trees.get(&tree_id)?.region(number)?.clone();

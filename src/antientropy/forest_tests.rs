@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use super::super::records::{StoredRecords, leaf_children, list};
+use super::super::records::{StoredRecords, list};
 use super::*;
 use crate::storage::memory::MemoryStorage;
 use crate::types::ids::{KeyspaceId, PartitionId};
@@ -222,14 +222,8 @@ fn a_list_is_of_its_node_and_bounded() {
     assert_eq!(all(leaf, 299), None);
     let listed = all(leaf, 300).expect("they fit");
     assert_eq!(listed.len(), 300);
-    let sums = leaf_children(&records, tree_id, leaf).expect("read");
-    let mut seen = 0;
-    for (child, sum) in leaf.children().zip(sums) {
-        let listed = all(child, 300).expect("they fit");
-        seen += listed.len();
-        assert_eq!(listed.iter().fold(Sum::default(), |sum, listed| sum.plus(listed.item)), sum);
-    }
-    assert_eq!(seen, 300);
+    let sum = listed.iter().fold(Sum::default(), |sum, listed| sum.plus(listed.item));
+    assert_eq!(forest.sum(tree_id, leaf), Some(sum));
 }
 
 #[test]

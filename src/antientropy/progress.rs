@@ -32,23 +32,17 @@ pub struct LeftOut {
     /// The number of records that were left out because they were written after the repair had begun. The
     /// repair does not wait for them.
     pub later: u64,
-    /// Whether some records were not compared at all.
-    pub is_partial: bool,
 }
 
 impl LeftOut {
     /// Adds up what two exchanges of different parts of one tree have not repaired.
     pub fn and(self, other: LeftOut) -> LeftOut {
-        LeftOut {
-            awaited: self.awaited + other.awaited,
-            later: self.later + other.later,
-            is_partial: self.is_partial || other.is_partial,
-        }
+        LeftOut { awaited: self.awaited + other.awaited, later: self.later + other.later }
     }
 
     /// Whether the repair has nothing left to wait for.
     pub fn is_whole(&self) -> bool {
-        self.awaited == 0 && !self.is_partial
+        self.awaited == 0
     }
 }
 

@@ -41,7 +41,7 @@ struct Known {
 }
 
 /// The proofs with one peer for one keyspace, as they are stored. They are grouped by time, because most
-/// trees are proved together. A time without partitions is the proof of an empty keyspace, which older releases ignore.
+/// trees are proved together. A time without partitions is the proof of an empty keyspace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredProofs {
     incarnation: Incarnation,

@@ -2,7 +2,7 @@
 //!
 //! The side that asks lists its next records, and names the range of keys that the list covers. The other side compares its records in
 //! that range. If it has too many that are not on the list, it stops and says where. So both sides read the leaf about once, in order,
-//! and keep nothing of it. Buckets would need a pass over the whole leaf each, because their records are scattered.
+//! and keep nothing of it.
 //!
 //! Invariant: the ranges follow each other without a gap, and none is empty.
 

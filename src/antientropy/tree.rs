@@ -7,9 +7,8 @@
 //! only the leaves are stored. This is the incremental hashing `AdHash` of Bellare and Micciancio (1997),
 //! modulo 2^128. Sixteen leaves form a region, the unit in which a tree is stored and rebuilt.
 //!
-//! All sort keys of one partition key are in one slot, so a leaf can have very many records. Below a leaf the
-//! tree continues with 256 buckets, by the first bits of the fingerprints. They are computed when they are
-//! needed.
+//! All sort keys of one partition key are in one slot, so a leaf can have very many records. `ranges.rs` compares
+//! such a leaf.
 //!
 //! Invariants:
 //! 1. Two trees with equal records are equal, no matter in which order the records came.
@@ -31,8 +30,6 @@ pub const LEAF_BITS: u8 = 10;
 pub const REGION_BITS: u8 = 6;
 /// The number of leaves in a region.
 const REGION_LEAVES: usize = 1 << (LEAF_BITS - REGION_BITS);
-/// How many bits say which bucket a record is in: the bits of its leaf, and 8 of its fingerprint.
-pub const BUCKET_BITS: u8 = LEAF_BITS + 8;
 
 /// Shortens sums and fingerprints to 4 bytes, so that an exchange has smaller messages. Each exchange mixes
 /// them with another random number (the *salt*). With a chance of 1 in 2^31, two different values get the
@@ -91,12 +88,6 @@ impl Salt {
     }
 }
 
-/// The number of the bucket that a record is in. There are 256 buckets below each leaf.
-fn bucket_of(item: RecordFingerprint) -> u32 {
-    // After the shift only 8 bits are left, so the conversion loses nothing.
-    (item.0 >> 120) as u32
-}
-
 /// The sum of the fingerprints of some records; 0 for none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Sum(pub u128);
@@ -134,7 +125,7 @@ pub struct TreeNode {
 }
 
 /// The depths at which a tree has nodes, as the number of bits in their paths.
-const DEPTHS: [u8; 5] = [0, 4, 8, LEAF_BITS, BUCKET_BITS];
+const DEPTHS: [u8; 4] = [0, 4, 8, LEAF_BITS];
 
 impl TreeNode {
     /// The root of the tree.
@@ -160,8 +151,7 @@ impl TreeNode {
         self.path
     }
 
-    /// Whether this tree node is a leaf. The sums of a leaf's children are not stored, but computed from the
-    /// records.
+    /// Whether this tree node is a leaf.
     pub fn is_leaf(self) -> bool {
         self.bits == LEAF_BITS
     }
@@ -171,7 +161,7 @@ impl TreeNode {
         DEPTHS.iter().copied().find(|bits| *bits > self.bits)
     }
 
-    /// The children of this tree node. A bucket has none.
+    /// The children of this tree node. A leaf has none.
     pub fn children(self) -> impl Iterator<Item = TreeNode> {
         let bits = self.child_bits().unwrap_or(self.bits);
         let more = bits - self.bits;
@@ -186,30 +176,14 @@ impl TreeNode {
 
     /// The first and the last slot that this tree node covers.
     pub fn slots(self) -> (u16, u16) {
-        let (bits, path) = match self.bits {
-            BUCKET_BITS => (LEAF_BITS, self.path >> (BUCKET_BITS - LEAF_BITS)),
-            bits => (bits, self.path),
-        };
-        let below = u32::from(SLOT_BITS - bits);
-        let first = path << below;
+        let below = u32::from(SLOT_BITS - self.bits);
+        let first = self.path << below;
         let last = first + ((1 << below) - 1);
         // `path` has `bits` bits, so after the shifts both numbers have 16 bits.
         (first as u16, last as u16)
     }
 
-    /// The leaf above this tree node if it is a bucket; otherwise `None`.
-    pub fn leaf_above(self) -> Option<TreeNode> {
-        let path = self.path >> (BUCKET_BITS - LEAF_BITS);
-        (self.bits == BUCKET_BITS).then_some(TreeNode { bits: LEAF_BITS, path })
-    }
-
-    /// Whether a record belongs to this tree node. The record must be in the slots that the node covers.
-    pub fn has(self, item: RecordFingerprint) -> bool {
-        self.bits != BUCKET_BITS || bucket_of(item) == self.path & 0xff
-    }
-
-    /// The numbers of the first and the last leaf below this tree node. For a bucket, both are the leaf above
-    /// it.
+    /// The numbers of the first and the last leaf below this tree node.
     fn leaves(self) -> (usize, usize) {
         let (first, last) = self.slots();
         let leaf = |slot: u16| usize::from(slot >> (SLOT_BITS - LEAF_BITS));
@@ -354,7 +328,7 @@ impl Tree {
         self.regions.iter().map(Region::items).sum()
     }
 
-    /// The sum of a tree node that is not a bucket. ([`buckets`] computes the sums of buckets.)
+    /// The sum of a tree node.
     pub fn sum(&self, node: TreeNode) -> Sum {
         let (first, last) = node.leaves();
         if (first, last) == (0, (1 << LEAF_BITS) - 1) {
@@ -379,16 +353,6 @@ impl Tree {
     }
 }
 
-/// The sums of the buckets below a leaf, computed from the fingerprints of its records.
-pub fn buckets(leaf: TreeNode, items: impl Iterator<Item = RecordFingerprint>) -> Vec<Sum> {
-    let mut sums = vec![Sum::default(); leaf.fan_out()];
-    for item in items {
-        let sum = &mut sums[bucket_of(item) as usize];
-        *sum = sum.plus(item);
-    }
-    sums
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -408,9 +372,7 @@ mod tests {
 
     fn all_nodes(from: TreeNode) -> Vec<TreeNode> {
         let mut nodes = vec![from];
-        if !from.is_leaf() {
-            nodes.extend(from.children().flat_map(all_nodes));
-        }
+        nodes.extend(from.children().flat_map(all_nodes));
         nodes
     }
 
@@ -457,29 +419,14 @@ mod tests {
             assert!(children.iter().all(|child| TreeNode::new(child.bits, child.path) == Some(*child)));
             let (first, last) = node.slots();
             if node.is_leaf() {
-                assert!(children.iter().all(|child| child.slots() == (first, last)));
-                assert!((0..100).map(item).all(|i| children.iter().filter(|c| c.has(i)).count() == 1));
+                assert!(children.is_empty());
             } else {
                 assert_eq!((children[0].slots().0, children[children.len() - 1].slots().1), (first, last));
                 assert!(children.windows(2).all(|pair| pair[0].slots().1 + 1 == pair[1].slots().0));
             }
         }
-        for (bits, path) in [(1, 0), (4, 16), (10, 1 << 10), (18, 1 << 18), (32, 0), (255, 0)] {
+        for (bits, path) in [(1, 0), (4, 16), (10, 1 << 10), (18, 0), (32, 0), (255, 0)] {
             assert_eq!(TreeNode::new(bits, path), None, "{bits} {path}");
         }
-        assert_eq!(TreeNode::new(BUCKET_BITS, 7).expect("a node").children().count(), 0);
-    }
-
-    #[test]
-    fn a_large_leaf_is_told_apart_by_its_items() {
-        let leaf = TreeNode::leaf_of(77);
-        let items: Vec<RecordFingerprint> = (0..1_000).map(item).collect();
-        let sums = buckets(leaf, items.iter().copied());
-        for (child, sum) in leaf.children().zip(&sums) {
-            let own = items.iter().filter(|i| child.has(**i)).fold(Sum::default(), |s, i| s.plus(*i));
-            assert_eq!(*sum, own);
-        }
-        let fewer = buckets(leaf, items[1..].iter().copied());
-        assert_eq!(sums.iter().zip(&fewer).filter(|(a, b)| a != b).count(), 1);
     }
 }

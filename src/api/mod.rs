@@ -233,7 +233,7 @@ pub struct RedisNode {
 pub trait RedisHandler: KvHandler {
     /// This node first, then the other members that answer and serve Redis clients.
     fn redis_nodes(&self) -> Vec<RedisNode>;
-    /// Reads keys like [`KvHandler::transact_get`], and may keep others from writing them if the cluster has level 14. Values
+    /// Reads keys like [`KvHandler::transact_get`], and may keep others from writing them. Values
     /// that are held count only if [`RedisHandler::transact_held`] is then applied.
     fn hold_keys<'a>(
         &'a self,

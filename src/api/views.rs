@@ -74,9 +74,9 @@ pub struct NodeView {
     pub state_for: Duration,
     /// The number of partitions that the node owns, but in which it refuses reads.
     pub incomplete_partitions: usize,
-    /// `None` if the node does not answer, or runs a release without TLS.
+    /// `None` if the node does not answer.
     pub security: Option<Posture>,
-    /// `None` if the node does not answer, or runs a release below level 14.
+    /// `None` if the node does not answer.
     pub trends: Option<Trends>,
 }
 

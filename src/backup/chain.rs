@@ -38,9 +38,6 @@ pub struct Checked {
     pub changed: u64,
     /// The number of changes of a history. The old images of their keys count as `changed`.
     pub new_images: u64,
-    /// Whether a record is a Redis collection. The file's format number does not show that, because an older release may have
-    /// written the file.
-    pub has_collection: bool,
 }
 
 impl Checked {
@@ -178,14 +175,12 @@ impl Chain {
 
 fn check_events(name: SegmentName, segment: &Segment, conflicts: Conflicts) -> Result<Checked, String> {
     let events = segment.events()?;
-    let mut has_collection = false;
     for event in events.iter().filter(|event| !event.record.is_empty()) {
-        let record = restored(event.record, conflicts)
+        restored(event.record, conflicts)
             .map_err(|why| format!("has a record that can't be restored: {why}"))?;
-        has_collection |= record.is_collection();
     }
     let scanned = events.iter().filter(|event| event.is_scanned).count() as u64;
     let new_images = events.iter().filter(|event| event.changed_at.is_some()).count() as u64;
     let changed = events.len() as u64 - scanned - new_images;
-    Ok(Checked { name, scanned, changed, new_images, has_collection })
+    Ok(Checked { name, scanned, changed, new_images })
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Catalog, Selection};
 use super::error::BackupError;
-use super::manifest::{FORMAT, MANIFEST_BYTES, Saved, from_json};
+use super::manifest::{MANIFEST_BYTES, Saved, from_json};
 use super::names::{CHAINS, ChainKind, ChainName, HOLD, ManifestName, hash};
 use super::observer::Observer;
 use super::store::{READS_IN_FLIGHT, Store};
@@ -22,6 +22,9 @@ use crate::types::time::{WallMs, millis};
 pub const BACKUP_WITHIN: Duration = Duration::from_secs(7 * 86_400);
 /// A stopped restore waits for a person.
 const RESTORE_WITHIN: Duration = Duration::from_secs(30 * 86_400);
+
+/// The version of holds. Release 0.5.0 refuses a greater one.
+const FORMAT: u32 = 1;
 
 /// The content of a hold. The names of the fields are a stored format.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,7 +36,7 @@ pub struct Needs {
     pub nonce: Option<u32>,
     /// The hash of the newest manifest of a restore.
     pub restore: Option<u128>,
-    /// The chains of changes are not in `chains`, because older releases could then not read the hold.
+    /// The chains of changes, which are not in `chains`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     changes: BTreeSet<ChainName>,
     /// A restore to a moment between backups also begins at these older manifests.

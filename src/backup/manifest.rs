@@ -14,23 +14,13 @@ use crate::ring::histories::ClockStep;
 use crate::ring::ledger::USUAL_REPLICAS;
 use crate::types::ids::LogId;
 use crate::types::index::Index;
-use crate::types::limits::{
-    ACCESS_BYTES, CLOCK_SKEW_DEFAULT, CLOCK_SKEW_MAX, CLOCK_STEP_MIN, N_MAX, NAME_BYTES,
-};
+use crate::types::limits::{ACCESS_BYTES, CLOCK_SKEW_DEFAULT, CLOCK_SKEW_MAX, CLOCK_STEP_MIN, N_MAX};
 use crate::types::policy::{Conflicts, check_long_name, check_name};
 use crate::types::time::WallMs;
 use crate::version::hlc::Stamp;
 
 /// The version of manifests and segments. A new kind of record needs a new version too.
-pub const FORMAT: u32 = 1;
-/// The version of a segment that has a collection. Other files keep the first one, so that older releases read them.
-pub const COLLECTIONS_FORMAT: u32 = 2;
-/// The version of a manifest that has a DynamoDB table or a long name. An older release would restore a table without its schema.
-pub const TABLES_FORMAT: u32 = 3;
-/// The version of a manifest that has a table with an extended schema. An older release would take it for damaged.
-const EXTENDED_TABLES_FORMAT: u32 = 4;
-/// The version of a segment that has changes of a history. Older releases never open one.
-pub const CHANGES_FORMAT: u32 = 4;
+pub const FORMAT: u32 = 4;
 /// Users and rights are much longer in JSON than in the cluster map.
 pub const MANIFEST_BYTES: usize = 32 * ACCESS_BYTES;
 /// Changes of this size never end a chain. Otherwise each backup of a small keyspace would begin a new one.
@@ -250,18 +240,6 @@ impl Manifest {
         Manifest { complete: false, ..self }
     }
 
-    /// The oldest format that can hold this manifest.
-    pub fn needed_format(&self) -> u32 {
-        let leaves_out_long_name = self.left_out.iter().any(|name| name.len() > NAME_BYTES);
-        if self.keyspaces.iter().any(Saved::has_extended_table) {
-            EXTENDED_TABLES_FORMAT
-        } else if leaves_out_long_name || self.keyspaces.iter().any(Saved::has_table_or_long_name) {
-            TABLES_FORMAT
-        } else {
-            FORMAT
-        }
-    }
-
     pub fn encode(&self) -> (ManifestName, Vec<u8>) {
         let mut bytes = serde_json::to_vec(self).expect("JSON can hold each field");
         bytes.push(b'\n');
@@ -270,11 +248,11 @@ impl Manifest {
 
     /// The error continues a sentence that begins with the file.
     pub fn decode(name: ManifestName, bytes: &[u8]) -> Result<Manifest, String> {
-        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes, EXTENDED_TABLES_FORMAT) {
+        check_hash(bytes, name.hash).map_err(|damage| match check_format(bytes, FORMAT) {
             Ok(()) => damage,
             Err(newer) => format!("{damage}. Or it {newer}"),
         })?;
-        let manifest: Manifest = from_json(bytes, EXTENDED_TABLES_FORMAT)?;
+        let manifest: Manifest = from_json(bytes, FORMAT)?;
         if (manifest.number, manifest.ended_ms) != (name.number, name.ended) {
             return Err("was renamed: it has another number or time than its name".into());
         }
@@ -316,17 +294,6 @@ impl Saved {
     /// Whether the backup has failed to make it whole.
     pub fn is_split(&self) -> bool {
         self.is_whole() == Some(false)
-    }
-
-    /// Whether it needs [`TABLES_FORMAT`], and a cluster at level 12.
-    pub fn has_table_or_long_name(&self) -> bool {
-        let mut names = self.settings.indexes.iter().map(|index| &index.name).chain([&self.name]);
-        self.settings.table.is_some() || names.any(|name| name.len() > NAME_BYTES)
-    }
-
-    /// Whether it needs a cluster at level 14.
-    pub fn has_extended_table(&self) -> bool {
-        self.settings.table.as_ref().is_some_and(Table::is_extended)
     }
 
     fn is_valid(&self) -> bool {
@@ -426,7 +393,7 @@ mod tests {
         let (name, bytes) = manifest.encode();
         assert_eq!(Manifest::decode(name, &bytes), Ok(manifest));
         for (from, to, why) in [
-            ("\"format\":1", "\"format\":5", "newer"),
+            ("\"format\":4", "\"format\":5", "newer"),
             ("\"number\":1", "\"number\":2", "renamed"),
             ("-carts", "-carts/../../..", "not a name inside"),
             ("\"segment\":null", "\"segment\":\"../../other\"", "not a name inside"),

@@ -54,21 +54,15 @@
 //!
 //! # The format
 //!
-//! This is format 1, and `tests/process/backup/format-1` is its fixture. A file of a chain that has a collection of the Redis front end
-//! says format 2, and differs in nothing else. So an older release refuses it by name, before a restore changes anything.
-//! A manifest with a DynamoDB table, or with a name of over 64 characters, says format 3 for the same reason.
-//! It says format 4 if the schema of a table is extended (`src/dynamodb/table.rs`).
-//!
-//! A file of a chain can exceed 64 MiB if one of its records has very large siblings. Older releases have a limit of
-//! 64 MiB, so they refuse to read such a file. They could not back up such a record either.
+//! Manifests and the files of chains say format 4. Those of the formats 1 to 3 are read in the same way, because
+//! they only lack some kinds of data. `tests/process/backup/format-*` are the fixtures.
 //!
 //! - `manifests/NUMBER-ENDED-HASH.json` is one backup (`manifest.rs`). If it is lost, the backup looks like one that was stopped, and a
 //!   restore takes the one before. So a restore always prints its marks.
 //! - `chains/NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` is a file of a chain, usually of up to 5 MiB. Its first line has `format`, the
 //!   file before it and the cursor behind it. `segment.rs` describes the events that follow. An empty record is a delete.
-//! - `chains/changes-NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` has changes, and says format 4. Older releases ignore these folders
-//!   and their field in the manifest. If they delete the manifest, the next deletion by this release removes the folder.
-//! - `chains/hold-RANDOM` is a hold (`hold.rs`). Older releases ignore it.
+//! - `chains/changes-NUMBER-BEGAN-RANDOM-KEYSPACE/NUMBER-HASH.zst` has changes.
+//! - `chains/hold-RANDOM` is a hold (`hold.rs`).
 //!
 //! `HASH` is the first 128 bits of the file's BLAKE3, and times are milliseconds since 1970.
 

@@ -14,7 +14,7 @@ pub const MANIFESTS: &str = "manifests";
 pub const CHAINS: &str = "chains";
 /// The names of holds begin with this. They lie in the folder of the chains.
 pub const HOLD: &str = "hold-";
-/// The names of the chains of [`ChainKind::Changes`] begin with this. Older releases can't parse them, and so leave them alone.
+/// The names of the chains of [`ChainKind::Changes`] begin with this.
 const CHANGES: &str = "changes-";
 
 /// The first 128 bits of BLAKE3.

@@ -8,11 +8,10 @@ use std::io::{self, Write as _};
 use prost::encoding::{decode_varint, encode_varint};
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{CHANGES_FORMAT, COLLECTIONS_FORMAT, FORMAT, Tip, from_json};
+use super::manifest::{FORMAT, Tip, from_json};
 use super::names::{SegmentName, check_hash, hash};
 use crate::types::limits::{MESSAGE_BYTES_MAX, PARTITION_KEY_BYTES, SORT_KEY_BYTES};
 use crate::types::time::WallMs;
-use crate::version::codec::is_collection;
 
 /// A segment ends after the message that brings it to this size, before compression.
 const USUAL_BYTES: usize = 4 << 20;
@@ -53,8 +52,6 @@ struct Header {
 pub struct Draft {
     bytes: Vec<u8>,
     events: usize,
-    has_collection: bool,
-    has_change: bool,
 }
 
 impl Draft {
@@ -64,7 +61,6 @@ impl Draft {
         if let Some(time) = event.changed_at {
             self.bytes.push(NEW_IMAGE);
             encode_varint(time.0, &mut self.bytes);
-            self.has_change = true;
         } else {
             self.bytes.push(event.is_scanned.into());
         }
@@ -73,7 +69,6 @@ impl Draft {
             self.bytes.extend_from_slice(field);
         }
         self.events += 1;
-        self.has_collection = self.has_collection || is_collection(event.record);
         (self.bytes.len() - before) as u64
     }
 
@@ -92,14 +87,7 @@ impl Draft {
     /// Makes the file that follows `tip.segment`.
     pub fn encode(self, tip: Tip, written_ms: WallMs) -> io::Result<(SegmentName, Vec<u8>)> {
         let number = tip.segment.map_or(1, |previous| previous.number.saturating_add(1));
-        let format = if self.has_change {
-            CHANGES_FORMAT
-        } else if self.has_collection {
-            COLLECTIONS_FORMAT
-        } else {
-            FORMAT
-        };
-        let mut header = serde_json::to_vec(&Header { format, written_ms, tip })?;
+        let mut header = serde_json::to_vec(&Header { format: FORMAT, written_ms, tip })?;
         header.push(b'\n');
         let size = (header.len() + self.bytes.len()) as u64;
         // A backup must fail now, rather than its restore later.
@@ -136,7 +124,7 @@ impl Segment {
         let bytes =
             zstd::bulk::decompress(file, size as usize).map_err(|error| format!("is not valid: {error}"))?;
         let events_from = bytes.iter().position(|byte| *byte == b'\n').ok_or("has no header")? + 1;
-        let Header { tip, written_ms, .. } = from_json(&bytes[..events_from], CHANGES_FORMAT)?;
+        let Header { tip, written_ms, .. } = from_json(&bytes[..events_from], FORMAT)?;
         let previous = tip.segment;
         if name.number.checked_sub(1) != Some(previous.map_or(0, |previous| previous.number)) {
             return Err("was renamed: its number does not follow that of the file before it".into());

@@ -16,7 +16,6 @@ use super::global::{Global, parse_duration};
 use super::output::{self, CliError, CliResult, Exit, Op};
 use crate::proto;
 use crate::report::sites;
-use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
 
 /// The service that says whether a node takes requests.
@@ -154,9 +153,6 @@ fn warning(status: &proto::StatusResponse, endpoints: usize) -> Option<String> {
     let risk = [&status.stop_obstacle, &status.stop_warning].into_iter().find(|text| !text.is_empty());
     match risk {
         Some(risk) => Some(risk.clone()),
-        None if !ReleaseLevel::of_wire(node.release_level).brings().judged_stops => {
-            Some(format!("the quorums were not checked, because {name} runs an older release"))
-        }
         None if endpoints > 1 => {
             Some(format!("this holds only for {name}. For another node, make that the only endpoint"))
         }
@@ -193,7 +189,7 @@ async fn ready_node(node: &proto::NodeStatus, global: &Global) -> Result<Client,
 async fn has_links(client: &Client) -> Result<(), CliError> {
     let check = |channel, _| async move {
         match HealthClient::new(channel).check(HealthCheckRequest { service: HAS_LINKS.into() }).await {
-            // A node of an older release does not tell, and must not hold up a rolling upgrade.
+            // A node of release 0.5.0 does not tell, and must not hold up a rolling upgrade.
             Err(status) if status.code() == tonic::Code::NotFound => {
                 Ok(tonic::Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
             }
@@ -220,13 +216,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_that_was_not_judged_gets_a_warning() {
-        let warning = |release_level, endpoints| {
-            let nodes = vec![proto::NodeStatus { name: "n1".into(), release_level, ..Default::default() }];
+    fn a_stop_with_several_endpoints_gets_a_warning() {
+        let warning = |endpoints| {
+            let nodes = vec![proto::NodeStatus { name: "n1".into(), ..Default::default() }];
             warning(&proto::StatusResponse { nodes, ..Default::default() }, endpoints).unwrap_or_default()
         };
-        assert_eq!(warning(15, 1), "");
-        assert!(warning(14, 1).contains("n1 runs an older release"));
-        assert!(warning(15, 3).contains("only for n1"));
+        assert_eq!(warning(1), "");
+        assert!(warning(3).contains("only for n1"));
     }
 }

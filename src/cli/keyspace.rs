@@ -18,7 +18,6 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::dynamodb::table::Table;
 use crate::proto;
 use crate::report::histories::info_json;
-use crate::types::error::Applied;
 use crate::types::limits::N_MAX;
 use crate::types::policy::Level;
 
@@ -240,9 +239,8 @@ impl CreateArgs {
                 async move { cluster.create_keyspace(request).await }
             })
             .await?;
-        let keyspace = check_feed(in_answer(answer.keyspace)?, self.feed, "was created")?;
-        self.history.check(&keyspace, "was created")?;
-        check_quota(&keyspace, self.quota, "was created")?;
+        let keyspace = in_answer(answer.keyspace)?;
+        self.history.note_enabling(&keyspace);
         show(global, &keyspace)
     }
 }
@@ -314,10 +312,9 @@ impl UpdateArgs {
                 async move { cluster.update_keyspace(request).await }
             })
             .await
-            .map_err(|error| of_older_node(not_found(error)))?;
-        let keyspace = check_feed(in_answer(answer.keyspace)?, feed, "is still")?;
-        history.check(&keyspace, "is still")?;
-        check_quota(&keyspace, quota, "is still")?;
+            .map_err(not_found)?;
+        let keyspace = in_answer(answer.keyspace)?;
+        history.note_enabling(&keyspace);
         if no_history {
             tell_other_uses(&keyspace);
         }
@@ -380,46 +377,6 @@ impl DropArgs {
 /// Returns the keyspace from the answer to a change. All nodes put it into the answer.
 fn in_answer(keyspace: Option<proto::KeyspaceInfo>) -> Result<proto::KeyspaceInfo, CliError> {
     keyspace.ok_or_else(|| CliError::error("the answer has no keyspace"))
-}
-
-/// An update is never empty here. An older node that says so has ignored all its fields.
-fn of_older_node(error: CliError) -> CliError {
-    if !error.message.starts_with("update: is empty") {
-        return error;
-    }
-    let message = "the node runs a release that does not know this setting, and must be upgraded".into();
-    CliError { message, ..error }
-}
-
-/// An older node ignores the field `feed`, and carries out the rest of the request.
-fn check_feed(
-    keyspace: proto::KeyspaceInfo,
-    is_wanted: bool,
-    state: &str,
-) -> Result<proto::KeyspaceInfo, CliError> {
-    if keyspace.feed || !is_wanted {
-        Ok(keyspace)
-    } else {
-        Err(ignored(&keyspace.name, state, "feed", "--feed"))
-    }
-}
-
-/// An older node ignores a quota in the same way.
-fn check_quota(keyspace: &proto::KeyspaceInfo, wanted: Option<u64>, state: &str) -> Result<(), CliError> {
-    match wanted {
-        Some(bytes) if bytes > 0 && keyspace.quota_bytes == 0 => {
-            Err(ignored(&keyspace.name, state, "quota", &format!("--quota {}", show_quota(bytes))))
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
-fn ignored(name: &str, state: &str, setting: &str, option: &str) -> CliError {
-    let error = CliError::error(format!(
-        "keyspace {name:?} {state} without a {setting}, because the node runs a release that has none. Upgrade all nodes, and then run \
-         `quoral keyspace update {name} {option}`"
-    ));
-    CliError { code: "UNIMPLEMENTED", applied: Applied::Maybe, ..error }
 }
 
 async fn list(global: &Global) -> Result<proto::ListKeyspacesResponse, CliError> {
@@ -557,22 +514,5 @@ mod tests {
         );
         let forever = proto::KeyspaceInfo { ttl_ms: 0, ..keyspace };
         assert_eq!(to_json(&forever)["ttl_ms"], Value::Null);
-    }
-
-    #[test]
-    fn a_feed_that_an_older_node_has_ignored_is_an_error() {
-        assert!(check_feed(proto::KeyspaceInfo::default(), false, "is still").is_ok());
-        assert!(check_feed(proto::KeyspaceInfo::default(), true, "is still").is_err());
-    }
-
-    #[test]
-    fn a_quota_that_an_older_node_has_ignored_is_an_error() {
-        let unlimited = proto::KeyspaceInfo::default();
-        assert!(
-            check_quota(&unlimited, None, "is still").is_ok()
-                && check_quota(&unlimited, Some(0), "is still").is_ok()
-        );
-        let error = check_quota(&unlimited, Some(5 << 30), "is still").expect_err("it has none");
-        assert!(error.message.ends_with("--quota 5GiB`"), "{}", error.message);
     }
 }

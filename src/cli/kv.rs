@@ -314,12 +314,8 @@ impl PutArgs {
             }
             return condition::report(global, &key, &condition::send(put, self.write.request_id).await?);
         }
-        let Seen { mut context, is_sloppy, is_read_again } =
+        let Seen { context, is_sloppy, is_read_again } =
             self.write.seen(&client, global.keyspace(), &key).await?;
-        // For a put the empty form means the same, and older nodes know only that.
-        if context == NO_VERSIONS {
-            context.clear();
-        }
         let request = proto::PutRequest {
             first_attempt: false,
             keyspace: global.keyspace().to_owned(),
@@ -397,18 +393,7 @@ impl DelArgs {
             first_sent: None,
             age_ms: None,
         };
-        let answer = match send_delete(&client, self.write.op(), &request).await {
-            // An older node knows only the empty form, which covers nothing as long as the cluster has such a node.
-            Err(error)
-                if request.context == NO_VERSIONS
-                    && error.exit == Exit::Usage
-                    && error.message.contains("context: ") =>
-            {
-                let request = proto::DeleteRequest { context: Bytes::new(), ..request };
-                send_delete(&client, self.write.op(), &request).await?
-            }
-            answer => answer?,
-        };
+        let answer = send_delete(&client, self.write.op(), &request).await?;
         let sloppy = answer.sloppy || is_sloppy;
         if sloppy {
             note_sloppy(&show_key(&key), "a value may survive this delete");

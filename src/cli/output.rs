@@ -229,7 +229,7 @@ impl From<quoral_client::Error> for CliError {
         if error.code == Code::Unimplemented {
             error.message = format!(
                 "the node does not know this request ({error}). Is this its port for clients? That is `listen.client`, \
-                 by default 7400"
+                 by default 7400. Or it runs an older release than this command"
             );
         }
         let exit = if error.is_gap() { Exit::Gap } else { exit_of(error.code, error.applied) };

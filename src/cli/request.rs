@@ -117,7 +117,7 @@ pub async fn keyspace(client: &Client, name: &str, right: &str) -> Result<proto:
     if exists_unlisted(client, name).await? {
         return find(keyspaces(client).await?).ok_or_else(|| not_listed_yet(name));
     }
-    // A node lists only the keyspaces on which the caller has a right. Older nodes have no users, and list all.
+    // A node lists only the keyspaces on which the caller has a right.
     let user = who_am_i(client).await.ok().and_then(|answer| answer.user).unwrap_or_default();
     let sees_all = |of: &proto::UserRight| of.keyspace == "*" || matches!(&*of.right, "admin" | "monitor");
     if user.name.is_empty() || user.rights.iter().any(sees_all) {

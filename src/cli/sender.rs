@@ -11,7 +11,7 @@
 //!   in a `siblings` keyspace also have a request id, which is the same for all attempts. Nodes remember a
 //!   limited number of ids, and other clients need ids, too. So only the first [`LOAD_ROWS_NAMED`] rows of a
 //!   load get one.
-//! - A Redis collection is sent with `PutTyped`, which a node of an older release refuses.
+//! - A Redis collection is sent with `PutTyped`.
 //! - A row that expires gets the rest of its time to live. A row that has expired is left out.
 //! - The time for a row also limits its last attempt. When the time is up, the last answer of a node becomes
 //!   the error, unless that attempt ran out of time and an earlier one has an answer too.
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quoral_client::retry::has_time_for_attempt;
-use quoral_client::{Attempt, Client, Code, Keyspace, Op, Pipeline, RequestId};
+use quoral_client::{Attempt, Client, Keyspace, Op, Pipeline, RequestId};
 use tokio::time::{Instant, sleep};
 
 use super::client::{self, Worst};
@@ -229,13 +229,6 @@ impl Sender {
         let request = &proto::PutTypedRequest { put: Some(put), r#type: kind.into() };
         let send =
             |attempt: Attempt| async move { attempt.kv().put_typed(attempt.request(request.clone())).await };
-        match self.client.call_within(Op::Write, self.within(end), send).await {
-            Err(error) if error.code == Code::Unimplemented => {
-                let message =
-                    format!("a {kind} needs a cluster at format level 9, but a node runs an older release");
-                Err(CliError { message, ..error.into() })
-            }
-            answer => Ok(answer.map(drop)?),
-        }
+        Ok(self.client.call_within(Op::Write, self.within(end), send).await.map(drop)?)
     }
 }

@@ -67,12 +67,7 @@ impl TopArgs {
 
     async fn ask(&self, client: &Client) -> Result<TopResponse, CliError> {
         let ask = |mut cluster: Cluster| async move { cluster.top(TopRequest {}).await };
-        let mut top = client.call_cluster(Op::Read, ask).await.map_err(|error| match error.code {
-            "UNIMPLEMENTED" => {
-                CliError::error("the node that was asked runs an older release, which can't tell this")
-            }
-            _ => error,
-        })?;
+        let mut top = client.call_cluster(Op::Read, ask).await?;
         top.keyspaces.truncate(self.limit);
         top.keys.truncate(self.limit);
         top.slowest.truncate(self.limit);

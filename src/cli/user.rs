@@ -206,7 +206,7 @@ impl TokenVerb {
                 let send = |mut users: Users, request| async move { users.add_token(request).await };
                 let changed = client.call_with(Op::Write, request, send).await;
                 if dynamodb && let Ok(changed) = &changed {
-                    note_signing(changed)?;
+                    note_signing(changed);
                 }
                 report(global, changed, Change::Allows, tokens_now)
             }
@@ -227,17 +227,10 @@ impl TokenVerb {
     }
 }
 
-/// Says how an SDK uses a new token. A node of an older release makes the token, but ignores that it shall sign.
-fn note_signing(changed: &proto::UserChanged) -> Result<(), CliError> {
+/// Says how an SDK uses a new token.
+fn note_signing(changed: &proto::UserChanged) {
     let id = plain(&changed.token_id);
-    let mut tokens = changed.user.iter().flat_map(|user| &user.tokens);
-    if !tokens.any(|token| token.id == changed.token_id && token.dynamodb) {
-        return Err(CliError::error(format!(
-            "--dynamodb: the node runs an older release, so token {id} can't sign requests: revoke it, and upgrade the cluster"
-        )));
-    }
     output::note(format!("AWS_ACCESS_KEY_ID is {id}, and AWS_SECRET_ACCESS_KEY is the token"));
-    Ok(())
 }
 
 impl WhoamiArgs {

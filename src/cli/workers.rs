@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::client::Cluster;
 use super::columns::{self, WIDTH};
 use super::global::Global;
-use super::output::{self, CliError, CliResult, Exit, Op};
+use super::output::{self, CliResult, Exit, Op};
 use crate::proto;
 use crate::report::status::words::how_long;
 use crate::telemetry::workers::{Work, WorkState};
@@ -62,12 +62,7 @@ impl WorkersArgs {
             let request = request.clone();
             async move { cluster.workers(request).await }
         };
-        let mut answer = global.client()?.call_cluster(op, ask).await.map_err(|error| match error.code {
-            "UNIMPLEMENTED" => {
-                CliError::error("the node that was asked runs an older release, which can't tell this")
-            }
-            _ => error,
-        })?;
+        let mut answer = global.client()?.call_cluster(op, ask).await?;
         answer.nodes.sort_by_cached_key(|node| columns::by_name(&node.name));
         match (global.json(), &*request.begin) {
             (true, _) => output::print_json(&to_json(&answer))?,

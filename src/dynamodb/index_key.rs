@@ -1,7 +1,7 @@
 //! The key of a secondary index. In a global one, the partition key and the sort key may each have several attributes.
 //!
-//! A key with one attribute for each is stored like that of a table, which all releases read. Any other key has two lists in JSON,
-//! so an older release refuses it, and does not lose some of its attributes. `postcard` has no form for such a key.
+//! A key with one attribute for each is stored like that of a table. Any other key has two lists in JSON.
+//! `postcard` has no form for such a key.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -1,6 +1,6 @@
 //! The schema of a table. The cluster map stores the fields in this order, and backups store them under these names.
 //!
-//! A schema is *extended* if it has a part that is newer than that order. The cluster map then stores it as JSON, from level 14 on.
+//! A schema is *extended* if it has a part that is newer than that order. The cluster map then stores it as JSON.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,7 +178,7 @@ impl Table {
         self.indexes.iter().find(|index| index.name == name)
     }
 
-    /// Whether only JSON can hold the schema, and releases below level 14 can't read it.
+    /// Whether only JSON can hold the schema.
     pub fn is_extended(&self) -> bool {
         self.encryption.is_some() || self.indexes.iter().any(|index| index.key.simple().is_none())
     }

@@ -24,9 +24,9 @@ pub enum Change {
     Put(Bytes),
     Delete,
     Update(ItemUpdate),
-    /// A `ConditionCheck` of a transaction. It needs level 13.
+    /// A `ConditionCheck` of a transaction.
     Keep,
-    /// The delete of an item whose time to live has ended, as a history shows it. It needs level 14.
+    /// The delete of an item whose time to live has ended, as a history shows it.
     Expire,
 }
 

@@ -1,4 +1,4 @@
-//! The entries of a journal, and how a reader asks for them. These types are stored and sent with `postcard`, from level 6 on.
+//! The entries of a journal, and how a reader asks for them. These types are stored and sent with `postcard`.
 //!
 //! A position in a journal is a [`Stamp`] that only grows, and that is not behind the node's clock.
 

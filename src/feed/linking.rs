@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::canary::{self, Canary};
-use crate::ring::release::{Feature, ReleaseLevel};
 use crate::ring::sites::Sites;
-use crate::types::error::Invalid;
 use crate::types::ids::{LinkId, NodeId};
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
@@ -18,7 +16,6 @@ pub struct SiteView {
     pub name: String,
     /// The id of the cluster. It changes after the loss of all disks, even if the configuration is the same.
     pub cluster: String,
-    pub level: ReleaseLevel,
     pub partitions: u32,
     pub nodes: BTreeSet<NodeId>,
     /// `None` if the keyspace does not exist.
@@ -31,8 +28,6 @@ pub struct SiteView {
 pub enum Mismatch {
     #[error("both addresses lead to the same cluster")]
     SameCluster,
-    #[error("site {0} {problem}", problem = .1.problem)]
-    Level(String, Invalid),
     #[error("the clusters have {0} and {1} partitions, but sites need the same number")]
     Partitions(u32, u32),
     #[error(
@@ -66,9 +61,6 @@ pub enum Mismatch {
 pub fn check_pair(here: &SiteView, there: &SiteView) -> Result<(), Mismatch> {
     if here.cluster == there.cluster {
         return Err(Mismatch::SameCluster);
-    }
-    for view in [here, there] {
-        view.level.require(Feature::Sites).map_err(|lack| Mismatch::Level(view.name.clone(), lack))?;
     }
     if let Some(shared) = here.nodes.intersection(&there.nodes).find(|_| !canary::is_on(Canary::NodeIdShared))
     {

@@ -29,7 +29,7 @@ pub struct KeptHints {
     pub refused: u64,
     /// Why the last of these writes has no hint; empty if there is none.
     pub refusal: String,
-    /// The time of the last of these writes. `None` if there is none, or the sender is below level 15.
+    /// The time of the last of these writes. `None` if there is none.
     pub refused_at: Option<WallMs>,
     /// Whether the connection breaks again and again before one of these hints has arrived, as it does with a wrong MTU.
     pub is_stalled: bool,

@@ -8,8 +8,8 @@
 //! 1. An ordered pointer is written and deleted in the batch of its hint.
 //! 2. What is hashed is never a whole storage key. So a get does not find these pointers, in any release.
 //!
-//! Caveat: only an ageless hint gets this pointer, because a release below level 15 would never delete it. So a scan misses the hints that
-//! were stored below that level.
+//! Caveat: only an ageless hint gets this pointer. So a scan misses the hints that
+//! were stored below level 15.
 
 use crate::storage::span::Span;
 use crate::storage::{Storage, StorageError, schema};

@@ -116,16 +116,14 @@ impl Reports {
         }
     }
 
-    /// Takes the answer to a question that was sent at `asked_at`. A release below level 15 answers without a report. It has no hints
-    /// that outlast `hints.window_ms`.
-    pub fn hear(&mut self, node: NodeId, asked_at: Mono, report: Option<Report>) {
+    /// Takes the answer to a question that was sent at `asked_at`.
+    pub fn hear(&mut self, node: NodeId, asked_at: Mono, report: Report) {
         let Some(known) = self.members.get_mut(&node) else { return };
-        match report {
-            // One of the two nodes may not know of a member that has joined or left.
-            Some(report) if Some(report.map) != self.map => return,
-            Some(report) => known.hear(asked_at, report),
-            None => known.gone = asked_at,
+        // One of the two nodes may not know of a member that has joined or left.
+        if Some(report.map) != self.map {
+            return;
         }
+        known.hear(asked_at, report);
         let of_all = self.members.values().map(|known| known.gone).min();
         self.all_gone = self.all_gone.max(of_all.unwrap_or_default());
     }

@@ -1,5 +1,4 @@
-//! A page of a shard, as the value of a `cas` key in a volume. It is written once. Its key and its encoding are a stored format, from
-//! level 14 on.
+//! A page of a shard, as the value of a `cas` key in a volume. It is written once. Its key and its encoding are a stored format.
 //!
 //! Invariants:
 //! 1. The changes of a key are in the order of their stamps.
@@ -25,7 +24,7 @@ use crate::version::payload::Payload;
 
 /// The first byte of an encoded page.
 const FORMAT: u8 = 1;
-/// That of a page with doubts, which follow its other fields. Only a cluster of level 15 or more has any.
+/// That of a page with doubts, which follow its other fields.
 const DOUBTS_FORMAT: u8 = 2;
 /// So many pages share a partition key. Their filer talks to the same replicas for a while, and still all nodes get their share.
 const PAGES_TOGETHER: u32 = 1_024;

@@ -1,7 +1,7 @@
 //! Makes a script that declares several keys run on one of them.
 //!
 //! Each release takes the first of a script's keys as the key of the slot. So the chosen key is put before the declared ones, and
-//! a statement before the script removes it from `KEYS` again. Coordinators of older releases run such a script rightly too.
+//! a statement before the script removes it from `KEYS` again.
 
 use std::borrow::Cow;
 

@@ -220,7 +220,6 @@ fn a_script_runs_on_the_first_key_that_it_uses_and_sees_its_keys_as_declared() {
         };
         let key = first_key(&script, WallRange::exact(WallMs(0)), &mut Duration::default()).unwrap();
         pin(&mut script, &key);
-        // Older releases take the first key for that of the slot, too.
         assert_eq!(script.keys[0], "b");
         let mut slot = Slot::new(None, WallRange::exact(WallMs(0)), 0, 99);
         let reply = run(&script, &mut Slots::One(&mut slot), &mut Duration::default());

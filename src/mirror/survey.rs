@@ -3,7 +3,6 @@
 use super::error::MirrorError;
 use crate::feed::linking::SiteView;
 use crate::proto;
-use crate::ring::release::ReleaseLevel;
 use crate::ring::sites::{SITE_ENDPOINTS_MAX, Site};
 use crate::types::ids::LinkId;
 use crate::types::time::WallMs;
@@ -48,7 +47,6 @@ impl Survey {
         SiteView {
             name: name.to_owned(),
             cluster: self.cluster.clone(),
-            level: ReleaseLevel::of_wire(self.status.release_level),
             partitions: self.status.partitions,
             nodes: self.status.nodes.iter().filter_map(|node| node.node_id.parse().ok()).collect(),
             conflicts: self.keyspace(keyspace).and_then(|info| info.conflicts.parse().ok()),

@@ -43,9 +43,9 @@ pub enum Kind {
     Count,
     /// Forget the firm consent that was given to this attempt, which will make no version with this stamp.
     Withdraw,
-    /// Only say what is known of the request id. This exists from level 14 on.
+    /// Only say what is known of the request id.
     Poll,
-    /// Consent to this stamp, by rule 9. This exists from level 14 on.
+    /// Consent to this stamp, by rule 9.
     Rescue,
 }
 

@@ -15,7 +15,7 @@
 //! Both count answers with a [`tally`], which says whether the quorum is met, still possible, or impossible.
 //! [`choice`] decides which replicas a read asks first, and when it asks one more. [`limiter`] limits how
 //! many requests a node accepts at a time. [`silence`] notices a node that stands still, so that writes go to another
-//! one, and [`distance`] how far away a node is. [`recall`] and [`inquiry`] find out what became of the earlier attempts of a repeated write without offers.
+//! one, and [`distance`] how far away a node is. [`recall`] finds out what became of the earlier attempts of a repeated write without offers.
 //! [`lease`] says how long their answers hold. A [`query`] finds keys through an index. A [`transaction`] changes several [`cas`] keys together,
 //! and [`whole`] keeps a backup from splitting one. [`quota`] decides whether a keyspace has room for a write.
 //!
@@ -33,7 +33,6 @@ pub mod choice;
 pub mod consent;
 pub mod distance;
 pub mod forward;
-pub mod inquiry;
 pub mod lease;
 pub mod limiter;
 mod node_map;

@@ -27,7 +27,7 @@
 //! one.
 //!
 //! Caveats:
-//! - If no home replica can give pages, because it is of an older release or lacks the tree as well, the trees are
+//! - If no home replica can give pages, because it lacks the tree as well, the trees are
 //!   compared without a transfer.
 //! - New owners of a partition get their records in pages too, but a state machine for each partition copy
 //!   (`src/ring/transition/partition_copy.rs`) decides about them, and not [`transfers`]. [`agenda`] says which

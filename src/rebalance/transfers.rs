@@ -40,8 +40,6 @@ pub enum Outcome {
     Stored(Vec<u8>, bool),
     /// The source did not answer or has refused, or the page could not be stored.
     Failed,
-    /// The source does not know the peer request, because it is of an older release.
-    Unable,
 }
 
 impl Outcome {
@@ -92,8 +90,6 @@ struct Transfer {
 #[derive(Debug, Clone, Default)]
 pub struct Transfers {
     reachable: BTreeSet<NodeId>,
-    /// Sources of an older release.
-    unable: BTreeSet<NodeId>,
     all: BTreeMap<TreeId, Transfer>,
     /// The peer requests in progress. The trees of some may not be wanted any more.
     asked: BTreeMap<TreeId, NodeId>,
@@ -109,7 +105,6 @@ impl Transfers {
         let is_over = |again: &Mono| now >= *again;
         transfer.sources.contains(&source)
             && self.reachable.contains(&source)
-            && !self.unable.contains(&source)
             && transfer.failed.get(&source).is_none_or(is_over)
     }
 
@@ -195,7 +190,6 @@ impl Transfers {
         for transfer in self.all.values_mut() {
             transfer.failed.retain(|source, _| !is_back(source));
         }
-        self.unable.retain(|source| !is_back(source));
         self.reachable = reachable;
         self.sort_in_all(now, effects);
     }
@@ -217,10 +211,6 @@ impl Transfers {
                 if let Some(transfer) = self.all.get_mut(&tree) {
                     transfer.failed.insert(source, now + TRANSFER_AGAIN);
                 }
-            }
-            Outcome::Unable => {
-                self.unable.insert(source);
-                self.sort_in_all(now, effects);
             }
         }
         self.sort_in(now, tree, effects);

@@ -8,7 +8,6 @@
 //! A program on several keys runs in the front end, which commits its changes as a transaction (`src/frontend/redis/atomic.rs`).
 //!
 //! Caveats:
-//! - A coordinator of an older release may lack a command of the table. It then refuses the whole program, and changes nothing.
 //! - A collection is one record, so each change of it stores and sends all of it.
 //! - A receipt has room only for a short reply (`src/version/cas/receipts.rs`). If a write with a long one reaches a second
 //!   coordinator, it is not applied again, but its client is told that the outcome is unknown.

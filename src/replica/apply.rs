@@ -216,7 +216,7 @@ mod tests {
     /// Test of the known failure F16: a write whose stamp loses is reported to its coordinator, not silently
     /// dropped.
     #[test]
-    fn f16_a_fresh_write_that_loses_is_superseded() {
+    fn a_fresh_write_that_loses_is_superseded() {
         let storage = MemoryStorage::default();
         assert!(matches!(apply_and_write(&storage, 5, true).outcome, ApplyOutcome::Changed(_)));
         assert_eq!(apply_and_write(&storage, 4, true).outcome, ApplyOutcome::Superseded(Stamp(5)));

@@ -47,7 +47,6 @@ pub struct Minter {
     clock: Hlc,
     next_epoch: u64,
     epoch_lease: u64,
-    may_fold: bool,
 }
 
 impl Minter {
@@ -62,13 +61,7 @@ impl Minter {
             clock,
             next_epoch: durable_lease + 1,
             epoch_lease: durable_lease,
-            may_fold: false,
         }
-    }
-
-    /// Lets writes fold dead siblings, and use all lanes of their line. The cluster must have the level for that.
-    pub fn allow_folding(&mut self) {
-        self.may_fold = true;
     }
 
     /// The node whose versions these are.
@@ -400,9 +393,7 @@ fn mint_sibling(
     let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
     let stamp = minter.stamp(now.believed, record.stamp().max(write.above), &mut batch);
     // Dead versions that can't be folded must count, or they would pile up.
-    let may_fold = minter.may_fold;
-    let counted =
-        |record: &Record| if may_fold { record.values(now.earliest).len() } else { record.versions() };
+    let counted = |record: &Record| record.values(now.earliest).len();
     let before = counted(&record);
     let bytes_before = record.payload_bytes();
     let sibling = Sibling {
@@ -414,7 +405,7 @@ fn mint_sibling(
         expires_at: expires_at(now.believed, write.ttl_ms),
     };
     add(&mut record, sibling)?;
-    if may_fold && let Some(mut past) = folding::past_of_dead(&record, dot, now.earliest) {
+    if let Some(mut past) = folding::past_of_dead(&record, dot, now.earliest) {
         // The dead versions would have kept late copies of their writes away at any age.
         past.keep_late_requests(WallMs(0), PAST_REQUESTS);
         let dot = next_dot(minter, &mut line, &record, &past, &mut batch);
@@ -453,11 +444,10 @@ fn next_dot(
     let Minter { node, incarnation, .. } = *minter;
     let mut known = record.context();
     known.join(past);
-    let single_dots_max = if minter.may_fold { LANE_SINGLE_DOTS } else { usize::MAX };
     if let Some(line) = mark
         && line.incarnation == incarnation
         && !canary::is_on(Canary::DotTwice)
-        && let Some(dot) = lines::next_dot(node, *line, &known, &folding::replaced(record), single_dots_max)
+        && let Some(dot) = lines::next_dot(node, *line, &known, &folding::replaced(record), LANE_SINGLE_DOTS)
     {
         assert!(
             !known.covers(&dot),

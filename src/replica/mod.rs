@@ -11,7 +11,6 @@
 //! - [`open_offers`] keeps the consents to stamps whose versions are not stored yet. [`sealed`] is the form in which
 //!   an offer brings its version.
 //! - [`hold_list`] lists the holds of transactions for which this node has voted, and decides when it tries to end them.
-//! - [`copied`] remembers which copies have arrived lately, for coordinators of older releases.
 //! - [`fetch`] reads one record, and [`scan`] a page of a partition. [`stored`] is the format in which
 //!   records are stored.
 //! - [`dead_spans`] remembers ranges that have only deleted and expired rows, and a [`dead_walk`] skips them.
@@ -47,7 +46,6 @@
 
 pub mod annexes;
 pub mod apply;
-pub mod copied;
 pub mod dead_spans;
 pub mod dead_walk;
 pub mod duplicates;

@@ -335,18 +335,6 @@ impl PartitionCopies {
         owned_for.map_or(Memory::Whole, |owned_for| Memory::of_new_owner(owned_for, age))
     }
 
-    /// Whether this node is one of the owners that serve the tree, and has each write that these have completed. In the joint phase, those
-    /// are the old owners.
-    pub fn serves_completely(&self, tree: TreeId) -> bool {
-        if matches!(self.map.layout.owners, Owners::First(_)) {
-            return true;
-        }
-        let keyspace = self.map.keyspace_by_id(tree.keyspace);
-        let replicas = keyspace.and_then(|keyspace| self.map.replicas(keyspace, tree.partition));
-        replicas.is_some_and(|replicas| replicas.owners.nodes.contains(&self.me))
-            && self.report(tree).is_complete
-    }
-
     /// What the node reports about its copy of a partition.
     pub fn report(&self, tree: TreeId) -> CopyReport {
         match (&self.map.layout.owners, self.all.get(&tree)) {

@@ -1,11 +1,11 @@
 //! All outcomes of requests that a node remembers, in whichever form they are stored.
 //!
 //! Nearly all outcomes are in packs (`request_packs`). An outcome has a key of its own (`requests`) in two cases: a fallback
-//! has stored it together with a hint, or an older release must still be able to read the data directory.
+//! has stored it together with a hint, or the stored packs could not be read.
 
 use std::time::Duration;
 
-use super::request_packs::{LikelyPacks, OldPacks, Packs, Testimony};
+use super::request_packs::{LikelyPacks, OldPacks, Packs};
 use super::request_periods::Periods;
 use super::requests::{self, RememberedRequest, WriteOutcome};
 use super::stored::LoadError;
@@ -14,7 +14,6 @@ use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::types::ids::RequestId;
 use crate::types::limits::REQUEST_MEMORY;
 use crate::types::time::{Mono, WallMs};
-use crate::version::hlc::Stamp;
 
 /// Knows where the outcomes of requests are stored.
 #[derive(Debug, Default)]
@@ -36,7 +35,6 @@ pub struct Location {
     id: RequestId,
     packs: Option<LikelyPacks>,
     periods: Vec<u64>,
-    has_loss: bool,
 }
 
 impl Location {
@@ -53,11 +51,6 @@ impl Location {
     /// Whether the request surely has no outcome. This reads nothing.
     pub fn is_nowhere(&self) -> bool {
         self.periods.is_empty() && self.packs.as_ref().is_none_or(LikelyPacks::is_empty)
-    }
-
-    /// Whether the outcome with this stamp may be [`Testimony::Unsure`]. Only packs keep that.
-    pub fn is_unsure(self, storage: &dyn Storage, stamp: Stamp) -> bool {
-        self.has_loss || self.packs.is_none_or(|packs| packs.is_unsure(storage, stamp))
     }
 }
 
@@ -128,21 +121,13 @@ impl RequestMemory {
             id,
             packs: self.packs.as_ref().map(|packs| packs.locate(id)),
             periods: self.periods.with(id),
-            has_loss: self.lost_at.is_some(),
         }
     }
 
-    /// Adds outcomes to the batch that stores their versions. `may_pack` says whether the data directory may have packs.
-    pub fn remember(
-        &self,
-        requests: &[RememberedRequest],
-        testimony: Testimony,
-        may_pack: bool,
-        now: WallMs,
-        batch: &mut Batch,
-    ) {
-        match self.packs.as_ref().filter(|_| may_pack) {
-            Some(packs) => packs.remember(requests, testimony, batch),
+    /// Adds outcomes to the batch that stores their versions.
+    pub fn remember(&self, requests: &[RememberedRequest], now: WallMs, batch: &mut Batch) {
+        match &self.packs {
+            Some(packs) => packs.remember(requests, batch),
             None => requests.iter().for_each(|request| request.remember(now, batch)),
         }
     }

@@ -10,8 +10,8 @@
 //! If one batch has at least [`PACK_AT_ONCE`] outcomes, they skip those keys, and are written as a closed pack.
 //!
 //! The stored body is the number of outcomes (1 byte), their request ids (16 bytes each), and then the outcomes, encoded with
-//! `postcard`. After them comes the position (1 byte) of each outcome that is [`Testimony::Unsure`]. Older builds ignore
-//! these bytes, or are no witness of these outcomes either. An outcome of the open pack is stored as a pack of one.
+//! `postcard`. Packs of older releases may have further bytes after them, which mean nothing.
+//! An outcome of the open pack is stored as a pack of one.
 //!
 //! Invariants:
 //! 1. Each outcome is stored exactly once: one batch writes a pack, and deletes the outcomes that were stored by position.
@@ -31,7 +31,6 @@ use crate::storage::{Batch, Storage, StorageError, Write, schema};
 use crate::types::ids::RequestId;
 use crate::types::limits::{REQUEST_MEMORY, REQUESTS_REMEMBERED_MAX};
 use crate::types::time::Mono;
-use crate::version::hlc::Stamp;
 
 /// The most outcomes in a pack. They take about 3 KB.
 pub const PACK_ENTRIES: u8 = 64;
@@ -42,27 +41,17 @@ const PACK_AT_ONCE: usize = 8;
 const OPEN_FOR: Duration = Duration::from_secs(60);
 const _: () = assert!(4 * REQUESTS_REMEMBERED_MAX / (PACK_AT_ONCE as u64) < NUMBER_BITS);
 
-/// What an outcome says about its stamp (`src/quorum/inquiry.rs`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Testimony {
-    /// The stamp was high enough, as far as this node's records show. The node is a witness.
-    Sure,
-    /// This node has made the stamp alone, or has stored it while its copy may have lacked a newer version.
-    Unsure,
-}
-
 /// A request in a pack.
 #[derive(Debug, Clone, Copy)]
 struct Packed {
     id: RequestId,
     /// `None` if the outcome was found damaged.
     outcome: Option<WriteOutcome>,
-    testimony: Testimony,
 }
 
 impl Packed {
     fn damaged(id: RequestId) -> Packed {
-        Packed { id, outcome: None, testimony: Testimony::Sure }
+        Packed { id, outcome: None }
     }
 }
 
@@ -115,12 +104,8 @@ impl Packs {
     }
 
     /// Adds outcomes to the batch that stores their versions. Call this only once for a batch.
-    pub fn remember(&self, requests: &[RememberedRequest], testimony: Testimony, batch: &mut Batch) {
-        let new = requests.iter().map(|request| Packed {
-            id: request.id,
-            outcome: Some(request.outcome),
-            testimony,
-        });
+    pub fn remember(&self, requests: &[RememberedRequest], batch: &mut Batch) {
+        let new = requests.iter().map(|request| Packed { id: request.id, outcome: Some(request.outcome) });
         if requests.len() >= PACK_AT_ONCE || self.open.len() + requests.len() >= PACK_ENTRIES.into() {
             return self.close(new, batch);
         }
@@ -242,17 +227,6 @@ impl LikelyPacks {
         self.open.map(Ok).into_iter().chain(self.closed.into_iter().map(move |number| read(storage, number)))
     }
 
-    /// Whether the outcome with this stamp is [`Testimony::Unsure`], or damage hides that.
-    pub fn is_unsure(self, storage: &dyn Storage, stamp: Stamp) -> bool {
-        let id = self.id;
-        let is_marked = |entry: &Packed| {
-            entry.outcome.is_none_or(|outcome| {
-                (entry.id, outcome.stamp, entry.testimony) == (id, stamp, Testimony::Unsure)
-            })
-        };
-        self.read(storage).any(|pack| pack.map_or(true, |entries| entries.iter().any(is_marked)))
-    }
-
     /// All outcomes of the request, the latest first. An error stands for one that can't be read.
     pub fn outcomes(self, storage: &dyn Storage) -> Vec<Result<WriteOutcome, LoadError>> {
         let id = self.id;
@@ -300,8 +274,6 @@ fn encode(key: &[u8], entries: &[Packed]) -> Vec<u8> {
     for entry in entries {
         body = postcard::to_extend(&entry.outcome, body).expect("a Vec takes any outcome");
     }
-    let unsure = (0..=u8::MAX).zip(entries).filter(|(_, entry)| entry.testimony == Testimony::Unsure);
-    body.extend(unsure.map(|(position, _)| position));
     schema::seal(key, &body)
 }
 
@@ -320,10 +292,7 @@ fn decode_body(body: &[u8]) -> Option<Vec<Packed>> {
     for id in ids_in(ids) {
         let (outcome, after) = postcard::take_from_bytes(rest).ok()?;
         rest = after;
-        entries.push(Packed { id, outcome, testimony: Testimony::Sure });
-    }
-    for position in rest {
-        entries.get_mut(usize::from(*position))?.testimony = Testimony::Unsure;
+        entries.push(Packed { id, outcome });
     }
     Some(entries)
 }

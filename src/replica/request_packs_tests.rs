@@ -7,6 +7,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::storage::memory::MemoryStorage;
+use crate::version::hlc::Stamp;
 
 #[derive(Default)]
 struct Replica {
@@ -26,10 +27,9 @@ impl Replica {
         let outcome = WriteOutcome { fingerprint: None, stamp: Stamp(stamp), dot: None };
         let mut batch = Batch::new();
         ids.clone().for_each(|id| batch.put([b'd', id], []));
-        let testimony = if ids.start.is_multiple_of(3) { Testimony::Unsure } else { Testimony::Sure };
         let requests: Vec<_> =
             ids.map(|id| RememberedRequest { id: RequestId(id.into()), outcome }).collect();
-        self.packs.remember(&requests, testimony, &mut batch);
+        self.packs.remember(&requests, &mut batch);
         self.storage.write(&batch).expect("written");
         self.packs.note(&batch, self.now);
         batch
@@ -122,17 +122,6 @@ fn a_request_with_a_damaged_outcome_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn after_a_restart_a_node_knows_of_which_stamps_it_is_unsure() {
-    let mut replica = Replica::default();
-    (0..100).for_each(|id| replica.write(id, 7));
-    replica.restart();
-    for id in 0..100 {
-        let is_unsure = |stamp| replica.packs.locate(RequestId(id)).is_unsure(&replica.storage, Stamp(stamp));
-        assert_eq!([7, 8].map(is_unsure), [id.is_multiple_of(3), false], "request {id}");
-    }
-}
-
-#[test]
 fn the_outcomes_of_a_large_batch_are_one_write_and_are_forgotten_as_fast_as_others() {
     let mut replica = Replica::default();
     for first in (0..240).step_by(PACK_AT_ONCE) {
@@ -150,7 +139,7 @@ fn a_full_open_pack_of_an_older_release_is_closed_by_the_next_outcome() {
     let mut batch = Batch::new();
     for position in 0..PACK_ENTRIES {
         let key = schema::open_pack_key(position);
-        let entry = Packed { id: RequestId(position.into()), outcome, testimony: Testimony::Sure };
+        let entry = Packed { id: RequestId(position.into()), outcome };
         batch.put(key, encode(&key, &[entry]));
     }
     replica.storage.write(&batch).expect("written");

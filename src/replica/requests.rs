@@ -72,7 +72,7 @@ pub struct RememberedRequest {
 
 impl RememberedRequest {
     /// What a replica remembers of an `lww` version whose stamp may be too low. With this it recognizes a repeated write,
-    /// but it is no witness that the write took effect (`src/quorum/inquiry.rs`).
+    /// but the outcome of the write itself ranks higher.
     pub fn as_hearsay(self) -> RememberedRequest {
         RememberedRequest { outcome: WriteOutcome { fingerprint: None, ..self.outcome }, ..self }
     }

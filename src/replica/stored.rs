@@ -90,7 +90,7 @@ pub fn encode(key: &[u8], line: Option<Line>, record_bytes: &[u8]) -> Vec<u8> {
 const UNMARKED_HEAD_BYTES: usize = schema::SEAL_BYTES + 1;
 
 /// Does the same as [`encode`] for a record without a local mark that is not encoded yet, so its values are copied only once.
-/// The checksum is XXH3, which older releases can't read. So the value may be stored only from format level 11 on.
+/// The checksum is XXH3.
 pub fn encode_unmarked(key: &[u8], record: &Record) -> Vec<u8> {
     let mut value = codec::encode_record_after(&[0; UNMARKED_HEAD_BYTES], record);
     schema::seal_in_place(schema::XXH3_VALUE_VERSION, key, &mut value);

@@ -4,14 +4,11 @@
 //! 1. Each token belongs to a user, and each signing key to a token.
 //! 2. Rights and audit settings name only keyspaces that exist. They name them by id, so a new keyspace with the name of a
 //!    dropped one inherits nothing.
-//! 3. Only a cluster of level 4 or later has any of this, and only one of level 9 or later has the right `scripts`. Signing keys
-//!    need level 12.
 
 use std::sync::Arc;
 
 use super::access::{Access, Audited, Right, check_user_name};
 use super::layout::ClusterMap;
-use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::limits;
 
@@ -27,13 +24,6 @@ impl ClusterMap {
         let access = &*self.access;
         if *access == Access::default() {
             return Ok(());
-        }
-        self.level.require(Feature::Users)?;
-        if access.users.values().any(|rights| rights.contains(&Right::Scripts)) {
-            self.level.require(Feature::Scripts)?;
-        }
-        if !access.signing_keys.is_empty() {
-            self.level.require(Feature::SigningKeys)?;
         }
         let size = postcard::serialize_with_flavor(access, postcard::ser_flavors::Size::default());
         Invalid::check_max("users", size.unwrap_or(usize::MAX), limits::ACCESS_BYTES, "bytes")?;

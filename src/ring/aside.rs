@@ -32,8 +32,6 @@ pub enum Obstacle {
          the node again"
     )]
     OnlyCopy(String),
-    #[error("{0} runs an older release, which can't say whether it is complete. Treat the disk as lost")]
-    OlderRelease(String),
     /// The only obstacle that can go away by itself.
     #[error("{}. Start all nodes; if they can't become complete, treat the disk as lost", .0.join(", "))]
     Incomplete(Vec<String>),

@@ -147,7 +147,7 @@ impl Judge {
 impl ClusterMap {
     /// What a member must do so that the map gets the zone in which it runs, or keeps it.
     pub fn edit_for_zone(&self, node: NodeId, zone: &str) -> Option<ClusterEdit> {
-        if !self.level.brings().automation || self.plans.change.is_some() {
+        if self.plans.change.is_some() {
             return None;
         }
         let wanted = StagedChange::Zone(node, zone.to_owned());
@@ -186,9 +186,6 @@ fn unsettled_nodes(map: &ClusterMap, facts: &Facts) -> Option<Wait> {
     let releases: BTreeSet<&String> = stay.filter_map(|node| facts.releases.get(node)).collect();
     if releases.len() > 1 {
         return Some(Wait::until(Remedy::FinishUpgrade, Rule::Unsettled, UPGRADE));
-    }
-    if !map.level.brings().automation {
-        return Some(unsettled(map, facts, UPGRADE.into()));
     }
     let lacks_data = |of: &Handicaps| of.is_refilled || !of.unreadable(|_| true).is_empty();
     let (node, _) = facts.working.iter().find(|(node, of)| lacks_data(of) || facts.damaged.contains(node))?;

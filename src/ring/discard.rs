@@ -8,7 +8,6 @@
 
 use super::histories::{Fate, Log, LogState};
 use super::layout::{ClusterMap, KeyspaceError};
-use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::ids::LogId;
 use crate::types::time::WallMs;
@@ -32,7 +31,6 @@ impl Discard {
 impl ClusterMap {
     /// The next map, in which these histories are discarded. `None` if they are already.
     pub fn with_discard(&self, wish: &Discard, now: WallMs) -> Result<Option<ClusterMap>, KeyspaceError> {
-        self.level.require(Feature::KeptDrops)?;
         let refuse =
             |problem: &str| Invalid::new("keyspace", format!("{:?} {problem}", wish.keyspace)).into();
         let mut meant = Vec::from_iter(self.modes.histories.logs.iter().filter(|(_, log)| wish.means(log)));

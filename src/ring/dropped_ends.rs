@@ -1,4 +1,4 @@
-//! Where the dropped changes of each shard end. The cluster map has this from level 15 on.
+//! Where the dropped changes of each shard end.
 //!
 //! Consumers save the position of their last change. Shards never close, so in a quiet shard that position leaves the window, although
 //! its consumer has missed nothing. With these ends a node can tell such a consumer from one that is too late.
@@ -36,7 +36,6 @@ impl ClusterMap {
 
     pub(super) fn has_sound_dropped_ends(&self) -> bool {
         let ends = &self.modes.histories.dropped_ends;
-        let is_allowed = self.level.brings().dropped_ends || *ends == DroppedEnds::default();
-        is_allowed && ends.logs.values().map(Vec::len).sum::<usize>() <= DROPPED_ENDS_MAX
+        ends.logs.values().map(Vec::len).sum::<usize>() <= DROPPED_ENDS_MAX
     }
 }

@@ -1,18 +1,13 @@
 //! The stored form of the cluster map, which is also sent to other nodes: the marker `M`, a format version and a
 //! `postcard` body. Equal maps have equal bytes.
 //!
-//! Format 1 is that of the first releases. It has no plans, and one list of owners for each partition. Format 2 has
-//! everything but the level of the cluster (`src/ring/release.rs`). Format 3 has that too, and at its end the weights and
-//! zones that an abort restores, if there are any. Format 4 always has these, and then users and rights (`src/ring/access.rs`).
-//! Format 5 adds the modes of keyspaces (`src/ring/modes.rs`), and is used only while one has a mode. Format 6 adds indexes in the same way,
-//! format 7 sites, and format 8 DynamoDB tables and the keys for signed requests.
+//! Maps are written in format 9 (`src/ring/sections.rs`), which takes new parts without a further format. Only the
+//! first map of a cluster has format 1, because the cluster id is a hash of these bytes.
 //!
-//! From level 14 on, each map has format 9 (`src/ring/sections.rs`), which takes new parts without a further format.
-//!
-//! Below that level, a map is written in the oldest format that has room for it. So format 2 begins when an operator first wants to
-//! change the nodes of the cluster, and format 3 when the cluster reaches level 2, which means that all members can
-//! read it. Format 4 begins with the first user. So a cluster can be upgraded node by node, and nodes of different releases compute the same bytes for the
-//! same map.
+//! The other formats are only read. Format 1 has no plans, and one list of owners for each partition. Format 2 has
+//! plans. Format 3 begins with the level of the cluster, and may end with the weights and zones that an abort
+//! restores. Each later format appends a part: 4 users and rights, 5 the modes of keyspaces, 6 indexes, 7 sites,
+//! and 8 DynamoDB tables and the keys for signed requests.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +16,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::access::Access;
+use super::founding::FIRST_MAP;
 use super::layout::{BadMap, ClusterMap, Layout, MAP_FORMAT, MAP_MARKER, Member};
 use super::modes::Modes;
 use super::partition::Partitions;
@@ -33,8 +29,8 @@ use crate::types::policy::Keyspace;
 
 /// The format of the first releases.
 const FIRST_FORMAT: u8 = 1;
-/// The newest format of a cluster of the first level.
-const SECOND_FORMAT: u8 = ReleaseLevel::FIRST.brings().map_format;
+/// The newest format of a map without a level.
+const SECOND_FORMAT: u8 = 2;
 /// The newest format of a map without users.
 const THIRD_FORMAT: u8 = 3;
 /// The newest format of a map without modes.
@@ -70,11 +66,14 @@ struct FirstMap<'a> {
 }
 
 impl<'a> FirstMap<'a> {
-    /// The map in format 1, if that has room for it.
+    /// The map in format 1, if it is a first map.
     fn of(map: &'a ClusterMap) -> Option<FirstMap<'a>> {
         let Layout { version, members, owners: Owners::First(owners) } = &map.layout else { return None };
         let layout = FirstLayout { version: *version, members: members.into(), owners: owners.into() };
-        (*map.plans == Plans::default() && map.level == ReleaseLevel::FIRST).then(|| FirstMap {
+        let is_plain = *map.plans == Plans::default()
+            && *map.access == Access::default()
+            && *map.modes == Modes::default();
+        (map.version == FIRST_MAP && map.level == ReleaseLevel::FIRST && is_plain).then(|| FirstMap {
             cluster: map.cluster,
             version: map.version,
             partitions: map.partitions,
@@ -121,57 +120,10 @@ impl ClusterMap {
     pub fn encode(&self) -> Vec<u8> {
         let encoded = match FirstMap::of(self) {
             Some(first) => postcard::to_extend(&first, vec![MAP_MARKER, FIRST_FORMAT]),
-            None if self.level == ReleaseLevel::FIRST => {
-                postcard::to_extend(self, vec![MAP_MARKER, SECOND_FORMAT])
-            }
-            None if self.level.brings().map_format == MAP_FORMAT => {
-                sections::encode(self, vec![MAP_MARKER, MAP_FORMAT])
-            }
-            None if *self.access != Access::default() || *self.modes != Modes::default() => {
-                self.encode_with_access()
-            }
-            None => {
-                let map = postcard::to_extend(&(self.level, self), vec![MAP_MARKER, THIRD_FORMAT]);
-                match self.plans.change.as_ref().filter(|change| !change.former.is_empty()) {
-                    Some(change) => map.and_then(|bytes| postcard::to_extend(&change.former, bytes)),
-                    None => map,
-                }
-            }
+            None => sections::encode(self, vec![MAP_MARKER, MAP_FORMAT]),
         };
         // Encoding can't fail: a Vec grows as needed, and serializing these types never returns an error.
         encoded.expect("a Vec takes any serializable body")
-    }
-
-    /// From format 4 on, each format appends its parts to those of the one before.
-    fn encode_with_access(&self) -> postcard::Result<Vec<u8>> {
-        let ClusterMap { access, modes, .. } = self;
-        let format = if !modes.tables.is_empty() || !access.signing_keys.is_empty() {
-            EIGHTH_FORMAT
-        } else if !modes.sites.is_empty() {
-            SEVENTH_FORMAT
-        } else if !modes.indexes.is_empty() {
-            SIXTH_FORMAT
-        } else if **modes != Modes::default() {
-            FIFTH_FORMAT
-        } else {
-            FOURTH_FORMAT
-        };
-        let none = BTreeMap::new();
-        let former = self.plans.change.as_ref().map_or(&none, |change| &change.former);
-        let mut bytes = postcard::to_extend(&(self.level, self, former, access), vec![MAP_MARKER, format])?;
-        if format > FOURTH_FORMAT {
-            bytes = postcard::to_extend(modes, bytes)?;
-        }
-        if format > FIFTH_FORMAT {
-            bytes = postcard::to_extend(&modes.indexes, bytes)?;
-        }
-        if format > SIXTH_FORMAT {
-            bytes = postcard::to_extend(&modes.sites, bytes)?;
-        }
-        if format > SEVENTH_FORMAT {
-            bytes = postcard::to_extend(&(&modes.tables, &access.signing_keys), bytes)?;
-        }
-        Ok(bytes)
     }
 
     /// Decodes a cluster map and checks all its invariants.
@@ -225,8 +177,8 @@ impl ClusterMap {
         let Ok((map, [])) = decoded else { return Err(BadMap::Body) };
         map.check()?;
         // `postcard` accepts several encodings of one number. In a cluster map only the shortest one is
-        // valid, and only the oldest format that has room for the map, so that equal maps have equal bytes.
-        if map.encode() != bytes {
+        // valid, so that equal maps have equal bytes.
+        if (*format == MAP_FORMAT || map.version == FIRST_MAP) && map.encode() != bytes {
             return Err(BadMap::Body);
         }
         Ok(map)

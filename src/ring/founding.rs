@@ -40,10 +40,10 @@
 //!     Clusters of older releases have no mark, so they go on, also with new nodes. The exception of rule 8 holds for 9 and 10 too.
 //!
 //! The map has the founding id and the mark as banned node ids with a reserved prefix. Every release passes bans on and never lifts
-//! one. So the map needs no further field, which older releases among the founders could not read.
+//! one.
 //!
-//! Caveats: a cluster of an older release gets its founding id when its first voter runs a newer one. Until then its
-//! nodes are survivors, but no claimants, and they can't follow the rules 4 and 5 themselves.
+//! Caveat: a cluster from before founding ids gets one soon after its upgrade. Until then its nodes are survivors, but
+//! no claimants.
 //!
 //! `tests/rooms/model/founding.rs` tries these rules in every order of events.
 
@@ -287,7 +287,6 @@ mod tests {
         assert_eq!((first.founding(), one.founding()), (None, Some(FoundingId(PREFIX | 1))));
         assert_eq!(other.founding(), Some(FoundingId(PREFIX | RANDOM)));
         assert_eq!(first.check_next(&one), Ok(()));
-        assert_eq!(one.encode()[..2], first.encode()[..2], "releases of level 1 must read it");
         assert_eq!(ClusterMap::decode(&one.encode()).as_ref(), Ok(&one));
 
         let mut next = one.next_version().expect("a next version");
@@ -304,7 +303,6 @@ mod tests {
         let marked = unmarked.clone().refusing_exposed_nodes();
         assert!(marked.refuses_exposed_nodes() && !unmarked.refuses_exposed_nodes());
         assert_eq!((marked.founding(), first.check_next(&marked)), (unmarked.founding(), Ok(())));
-        assert_eq!(marked.encode()[..2], first.encode()[..2], "releases of level 1 must read it");
         assert!(marked.check_next(&unmarked.next_version().expect("a next version")).is_err());
     }
 }

@@ -6,10 +6,10 @@
 //!
 //! Caveat: the history is not stored. A node that was started lately, or that has missed some maps, knows less.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::layout::ClusterMap;
-use super::transition::plans::{Departure, Former, StagedChange};
+use super::transition::plans::{Departure, StagedChange};
 use crate::types::hash;
 use crate::types::ids::{MapVersion, NodeId};
 use crate::types::policy::Keyspace;
@@ -36,8 +36,6 @@ struct Revision {
 #[derive(Debug, Default)]
 pub struct History {
     revisions: VecDeque<Revision>,
-    /// The number of the last commit, and the weights and zones that it has replaced.
-    committed: Option<(u64, BTreeMap<NodeId, Former>)>,
 }
 
 impl History {
@@ -49,10 +47,6 @@ impl History {
         let follows = before.version.0.checked_add(1) == Some(after.version.0);
         let mut members = before.layout.members.iter();
         let proposer = members.find(|member| follows && after.is_proposed_by(member.id));
-        if let (true, None, Some(change)) = (follows, &before.plans.change, &after.plans.change) {
-            let former = Former::replaced(&before.layout.members, &after.layout.members);
-            self.committed = Some((change.id, former));
-        }
         if self.revisions.len() == REVISIONS_MAX {
             self.revisions.pop_front();
         }
@@ -61,19 +55,6 @@ impl History {
             proposer: proposer.map(|member| member.name.clone()),
             changes: differences(before, after).join(", "),
         });
-    }
-
-    /// The same map, with the weights and zones that an abort restores, as far as this node knows them. From level 2 on the
-    /// map has them itself.
-    pub fn with_former(&self, map: &ClusterMap) -> ClusterMap {
-        let mut map = map.clone();
-        if let (Some(change), Some((id, former))) = (&mut map.plans.change, &self.committed)
-            && change.id == *id
-            && !change.is_aborted
-        {
-            change.former.clone_from(former);
-        }
-        map
     }
 
     /// What has changed since the map with this version, in words. Empty if this node does not know it.
@@ -241,21 +222,6 @@ mod tests {
             "n4 proposed map 6: the staged changes were committed; n1 proposed map 7: the change of the nodes was aborted"
         );
         assert_eq!(history.since(MapVersion(7)), "");
-    }
-
-    #[test]
-    fn an_abort_restores_weights_that_the_map_has_no_room_for() {
-        let first = map(4);
-        let staged = edited(&first, ClusterEdit::Stage(StagedChange::Weight(NodeId(1), 2)), 1);
-        let committed = edited(&staged, ClusterEdit::Commit(7), 1);
-        assert_ne!(committed.layout.members, first.layout.members);
-        let mut history = History::default();
-        history.note(&first, &staged);
-        history.note(&staged, &committed);
-        let aborted = edited(&history.with_former(&committed), ClusterEdit::Abort, 1);
-        assert_eq!(aborted.layout.members, first.layout.members);
-        assert_eq!(ClusterMap::decode(&aborted.encode()), Ok(aborted.clone()));
-        assert_eq!(history.with_former(&aborted), aborted);
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::histories::{Fate, Histories, Log, LogState, Volume};
 use super::layout::ClusterMap;
 use super::partition::Partitions;
-use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::ids::LogId;
 use crate::types::limits::{
@@ -66,9 +65,6 @@ impl ClusterMap {
         for (id, log) in histories.logs.iter().rev() {
             check_long_name("name", &log.name)?;
             check_shards(log.shards, self.partitions)?;
-            if log.fate.is_some() || !(log.has_use() || log.is_closed()) {
-                self.level.require(Feature::KeptDrops)?;
-            }
             let is_newest = with_newer_log.insert(log.keyspace);
             if id.0 > self.version.0 || !(is_newest || log.is_closed()) || !self.is_sound_log(*id, log) {
                 return Err(Invalid::new("history", format!("of {:?} is impossible", log.name)));

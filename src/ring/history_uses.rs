@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::histories::{Histories, HistoryUpdate, Log, LogState, Stream, StreamEnd, StreamUpdate};
 use super::layout::{ClusterMap, KeyspaceError};
-use super::release::Feature;
 use crate::types::error::Invalid;
 use crate::types::hash;
 use crate::types::ids::{KeyspaceId, LogId, PartitionId};
@@ -84,9 +83,6 @@ impl ClusterMap {
     /// The partition whose owners file a shard. A hash picks it, so that the histories of many keyspaces use all nodes.
     pub fn filing_partition(&self, log: &Log, shard: Shard) -> PartitionId {
         let own = log.partitions_of(self.partitions, shard);
-        if !self.level.brings().spread_filers {
-            return *own.start();
-        }
         let mut hasher = hash::Hasher::new();
         hasher.update(&log.keyspace.0.to_be_bytes()).update(&shard.0.to_be_bytes());
         let offset =
@@ -96,7 +92,6 @@ impl ClusterMap {
 
     /// The next map, in which all histories keep their changes for `window`. `None` if they do so already.
     pub fn with_history_window(&self, window: Duration) -> Result<Option<ClusterMap>, Invalid> {
-        self.level.require(Feature::History)?;
         if self.modes.histories.window_ms == Some(millis(window)) {
             return Ok(None);
         }
@@ -140,14 +135,13 @@ impl ClusterMap {
     /// Ends the logs that nobody needs any more. It must follow each change that ends a use, a restore or a volume.
     pub(super) fn end_unused_logs(&mut self) {
         let histories = &self.modes.histories;
-        let is_restored = |id: LogId| self.level.brings().kept_drops && self.is_in_restore(id);
         let is_too_old = |log: &Log| {
             log.dropped().is_some_and(|dropped| !histories.volumes.contains_key(&dropped.last_volume))
         };
         let is_unused = |log: &Log| !log.has_use() && !log.awaits_drain();
         let unused = histories
             .open_logs()
-            .filter(|(id, log)| (is_unused(log) || is_too_old(log)) && !is_restored(*id));
+            .filter(|(id, log)| (is_unused(log) || is_too_old(log)) && !self.is_in_restore(*id));
         for (id, is_too_old) in Vec::from_iter(unused.map(|(id, log)| (id, is_too_old(log)))) {
             self.close_log(id);
             if is_too_old {
@@ -199,7 +193,6 @@ impl ClusterMap {
         update: &HistoryUpdate,
         is_new: bool,
     ) -> Result<(LogId, Log), KeyspaceError> {
-        self.level.require(Feature::History)?;
         let Keyspace { name, conflicts, .. } = keyspace;
         if *conflicts != Conflicts::Cas {
             let problem = format!(

@@ -51,7 +51,7 @@ impl ClusterMap {
     pub(super) fn drop_keyspace(&mut self, keyspace: KeyspaceId, now: WallMs) {
         let open = self.modes.histories.open_log(keyspace);
         let restorable = open.filter(|(_, log)| matches!(log.state, LogState::Open { .. }));
-        let Some((id, log)) = restorable.filter(|_| self.level.brings().kept_drops) else {
+        let Some((id, log)) = restorable else {
             return self.remove_keyspace(keyspace);
         };
         let last_volume = self.modes.histories.newest_volume;

@@ -93,9 +93,8 @@ fn with_closed_bank(map: &ClusterMap) -> ClusterMap {
 #[test]
 fn only_the_restore_for_which_a_keyspace_was_created_can_complete_it() {
     let id = boot().next_keyspace;
-    let is_complete = |level: u32, steps: &[(&str, Option<KeyspaceId>)]| {
-        let mut map =
-            with_closed_bank(&ClusterMap { level: crate::ring::release::ReleaseLevel(level), ..boot() });
+    let is_complete = |steps: &[(&str, Option<KeyspaceId>)]| {
+        let mut map = with_closed_bank(&boot());
         for (restoring, completed) in steps {
             match opening(restoring, *completed).next(&map) {
                 Ok(Next::Propose(next, _)) => map = next,
@@ -106,13 +105,12 @@ fn only_the_restore_for_which_a_keyspace_was_created_can_complete_it() {
     };
     let completed = ("", Some(id));
     let by_hand = ("", None);
-    assert!(is_complete(15, &[completed]));
-    assert!(is_complete(15, &[completed, completed, by_hand]), "these change nothing");
-    assert!(!is_complete(14, &[completed]));
-    assert!(!is_complete(15, &[]));
-    assert!(!is_complete(15, &[by_hand, completed]));
-    assert!(!is_complete(15, &[("other", None), completed]));
-    assert!(!is_complete(15, &[completed, ("first", None), completed]));
+    assert!(is_complete(&[completed]));
+    assert!(is_complete(&[completed, completed, by_hand]), "these change nothing");
+    assert!(!is_complete(&[]));
+    assert!(!is_complete(&[by_hand, completed]));
+    assert!(!is_complete(&[("other", None), completed]));
+    assert!(!is_complete(&[completed, ("first", None), completed]));
 }
 
 #[test]

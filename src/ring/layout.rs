@@ -30,7 +30,7 @@ use super::modes::{IndexError, Modes, ModesUpdate};
 use super::notices::{Confirmed, UnheardDrop};
 use super::partition::Partitions;
 use super::placement::{self, Wanted};
-use super::release::{Feature, ReleaseLevel};
+use super::release::ReleaseLevel;
 use super::transition::plans::Plans;
 use super::transition::quorum::Quorum;
 use super::transition::tables::Owners;
@@ -44,7 +44,7 @@ use crate::types::policy::{Conflicts, Keyspace, check_name, kept_name};
 /// First byte of an encoded cluster map.
 pub const MAP_MARKER: u8 = b'M';
 /// The newest format version that can be read.
-pub const MAP_FORMAT: u8 = ReleaseLevel::NEWEST.brings().map_format;
+pub const MAP_FORMAT: u8 = 9;
 /// The keyspace that each new cluster has.
 pub const DEFAULT_KEYSPACE: &str = "default";
 
@@ -298,7 +298,6 @@ impl ClusterMap {
         }
         let modes = spec.modes.clone();
         let keyspace = spec.clone().resolve(id, self.layout.members.len())?;
-        self.check_level_for(&keyspace)?;
         // A dropped keyspace counts while it has a notice, so that the notices are bounded, and no drop is refused.
         let more = if keyspace.is_volume() { 0 } else { 1 + self.unheard_drops() };
         let count = self.counted_keyspaces() + more;
@@ -311,7 +310,7 @@ impl ClusterMap {
         self.modes = self.modes.updated(id, &modes, self.version);
         self.note_created(&keyspace, &spec);
         let is_filled = keyspace.conflicts == Conflicts::Cas && self.modes.restoring.contains_key(&id);
-        if is_filled && self.level.brings().complete_restores {
+        if is_filled {
             Arc::make_mut(&mut self.modes).restored.insert(id);
         }
         modes.history.map_or(Ok(()), |update| self.update_history(&keyspace, &update, true))
@@ -327,14 +326,6 @@ impl ClusterMap {
         self.modes.check(self.level, self.version, &self.keyspaces)?;
         self.check_histories()?;
         self.check_restores()
-    }
-
-    /// Refuses a keyspace that nodes of an older release could not read.
-    fn check_level_for(&self, keyspace: &Keyspace) -> Result<(), Invalid> {
-        match keyspace.conflicts {
-            Conflicts::Cas => self.level.require(Feature::Cas),
-            Conflicts::Lww | Conflicts::Siblings => Ok(()),
-        }
     }
 
     /// The quorum of a keyspace in a list with `n` owners. While its number of replicas changes, a keyspace has a
@@ -468,7 +459,6 @@ impl ClusterMap {
         }
         for keyspace in &self.keyspaces {
             keyspace.validate(members.len())?;
-            self.check_level_for(keyspace)?;
         }
         self.check_access()?;
         self.check_notices()?;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::modes::{IndexChange, ModesUpdate};
-use super::release::Feature;
 use super::transition::plans::Change;
 use super::transition::quorum::Quorum;
 use crate::types::error::Invalid;
@@ -31,7 +30,6 @@ impl ClusterMap {
         if self.keyspace(LEDGER).is_some() {
             return Ok(None);
         }
-        self.level.require(Feature::Transactions)?;
         let change = self.plans.change.clone().unwrap_or_default();
         let settled = usize::from(self.settled_members(&change));
         let mut next = self.with_keyspace(NewKeyspace {
@@ -125,8 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ledger_needs_level_13_and_is_created_once() {
-        assert!(ClusterMap { level: ReleaseLevel(12), ..samples::map(3) }.with_ledger().is_err());
+    fn the_ledger_is_created_once() {
         let map = with_ledger(samples::map(3));
         assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
         assert_eq!(map.with_ledger(), Ok(None));

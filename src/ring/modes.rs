@@ -1,7 +1,5 @@
-//! Which keyspaces have a feed, and which are closed for a restore. The cluster map has this from level 6 on, and their
-//! indexes from level 8 on, their sites from level 10 on, and the schemas of DynamoDB tables from level 12 on.
-//! Level 14 adds their histories, and level 15 their quotas and the complete restores. Level 16 notes those
-//! whose number of replicas nobody has chosen.
+//! What the cluster map knows about keyspaces beside their settings: their feeds, indexes, sites, histories, quotas
+//! and restores, the schemas of DynamoDB tables, and the keyspaces whose number of replicas nobody has chosen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::histories::{Histories, HistoryUpdate};
-use super::release::{Feature, ReleaseLevel};
+use super::release::ReleaseLevel;
 use super::restores::{Restores, forget_target};
 use super::sites::{self, SiteChange, Sites};
 use super::tables;
@@ -19,7 +17,7 @@ use crate::dynamodb::table::Table;
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion};
 use crate::types::index::{Index, IndexId};
-use crate::types::limits::{INDEXES_MAX, INDEXES_OF_KEYSPACE, NAME_BYTES, QUOTA_BYTES_MIN};
+use crate::types::limits::{INDEXES_MAX, INDEXES_OF_KEYSPACE, QUOTA_BYTES_MIN};
 use crate::types::policy::{Keyspace, check_name};
 
 /// Keyspaces without a mode are left out.
@@ -255,20 +253,11 @@ impl Modes {
         version: MapVersion,
         keyspaces: &[Keyspace],
     ) -> Result<(), Invalid> {
-        self.check_tables(level, keyspaces)?;
-        self.check_indexes(level, version)?;
-        if self.histories != Histories::default() {
-            level.require(Feature::History)?;
-        }
-        self.check_quotas(level)?;
-        if !self.restored.is_empty() && !level.brings().complete_restores {
-            return Err(Invalid::new("modes", "note a complete restore, which needs a higher level"));
-        }
+        self.check_tables(keyspaces)?;
+        self.check_indexes(version)?;
+        self.check_quotas()?;
         if !self.unchosen.is_empty() && !level.brings().growth {
             return Err(Invalid::new("modes", "note a keyspace that grows, which needs a higher level"));
-        }
-        if *self != Modes::default() {
-            level.require(Feature::Feeds)?;
         }
         let is_known = |id: &KeyspaceId| keyspaces.binary_search_by_key(id, |keyspace| keyspace.id).is_ok();
         let names: BTreeSet<&MapVersion> = self.feeds.values().filter(|since| **since <= version).collect();
@@ -290,15 +279,13 @@ impl Modes {
         for (keyspace, of) in
             keyspaces.iter().filter_map(|keyspace| Some((keyspace, self.sites.get(&keyspace.id)?)))
         {
-            level.require(Feature::Sites)?;
             sites::check(keyspace, self.feeds.contains_key(&keyspace.id), of)?;
         }
         self.restoring.values().try_for_each(|name| check_name("restoring", name))
     }
 
-    fn check_quotas(&self, level: ReleaseLevel) -> Result<(), Invalid> {
+    fn check_quotas(&self) -> Result<(), Invalid> {
         for bytes in self.quotas.values() {
-            level.require(Feature::Quotas)?;
             if *bytes < QUOTA_BYTES_MIN {
                 let problem = format!("is {bytes} bytes, under the least one of {QUOTA_BYTES_MIN} bytes");
                 return Err(Invalid::new("quota", problem));
@@ -307,18 +294,7 @@ impl Modes {
         Ok(())
     }
 
-    fn check_tables(&self, level: ReleaseLevel, keyspaces: &[Keyspace]) -> Result<(), Invalid> {
-        if !self.tables.is_empty() {
-            level.require(Feature::Tables)?;
-        }
-        if self.tables.values().any(|table| table.is_extended()) {
-            level.require(Feature::ExtendedTables)?;
-        }
-        let of_indexes = self.all_indexes().map(|(_, _, index)| &index.name);
-        let mut names = keyspaces.iter().map(|keyspace| &keyspace.name).chain(of_indexes);
-        if names.any(|name| name.len() > NAME_BYTES) {
-            level.require(Feature::LongNames)?;
-        }
+    fn check_tables(&self, keyspaces: &[Keyspace]) -> Result<(), Invalid> {
         let mut bytes = 0;
         for keyspace in keyspaces {
             let Some(table) = self.tables.get(&keyspace.id) else { continue };
@@ -329,10 +305,7 @@ impl Modes {
         Invalid::check_max("the size of all schemas and tags", bytes, SCHEMA_BYTES, "bytes")
     }
 
-    fn check_indexes(&self, level: ReleaseLevel, version: MapVersion) -> Result<(), Invalid> {
-        if !self.indexes.is_empty() {
-            level.require(Feature::Indexes)?;
-        }
+    fn check_indexes(&self, version: MapVersion) -> Result<(), Invalid> {
         let mut ids = BTreeSet::new();
         let is_given = |id: &IndexId| !IndexId::after(version).iter().any(|later| later.contains(id));
         for (keyspace, indexes) in &self.indexes {

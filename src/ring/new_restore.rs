@@ -13,7 +13,6 @@ use super::dropped::{Dropped, Schema};
 use super::histories::Log;
 use super::layout::{ClusterMap, KeyspaceError, NewKeyspace};
 use super::modes::ModesUpdate;
-use super::release::Feature;
 use super::restores::{Part, Restore, Stage, closing_name};
 use crate::dynamodb::table::Table;
 use crate::types::error::{Failure, Invalid};
@@ -214,7 +213,6 @@ impl ClusterMap {
         request: &RestoreRequest,
         now: WallMs,
     ) -> Result<Vec<(LogId, &Log)>, RestoreError> {
-        self.level.require(Feature::History)?;
         request.validate()?;
         let histories = &self.modes.histories;
         let mut logs = Vec::new();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::histories::Log;
 use super::layout::ClusterMap;
-use super::release::Feature;
 use super::restores::{Part, Progress, Restore, Stage, Task, closing_name};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, LogId, MapVersion};
@@ -83,7 +82,6 @@ impl ClusterMap {
     pub(super) fn check_restores(&self) -> Result<(), Invalid> {
         Invalid::check_max("cluster", self.modes.restores.len(), RESTORES_MAX, "running restores")?;
         for (id, restore) in &self.modes.restores {
-            self.level.require(Feature::History)?;
             let name = closing_name(*id);
             if restore.parts.keys().any(|target| self.modes.restoring.get(target) != Some(&name)) {
                 let problem = "can't be changed while `quoral history restore` fills the keyspace; dropping it ends that";

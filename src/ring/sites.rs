@@ -1,4 +1,4 @@
-//! The other clusters that have a copy of a keyspace (`src/feed/mirror.rs`). The cluster map has them from level 10 on.
+//! The other clusters that have a copy of a keyspace (`src/feed/mirror.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,6 +15,7 @@
 
 use std::time::Duration;
 
+use super::founding::FIRST_MAP;
 use super::layout::ClusterMap;
 use super::release::ReleaseLevel;
 use crate::types::error::Invalid;
@@ -96,6 +97,12 @@ pub fn founding_level(founders: &[MemberLevel]) -> ReleaseLevel {
 }
 
 impl ClusterMap {
+    /// Whether no node of an older release may run beside this one (rule 4 of `src/ring/release.rs`). For a node
+    /// that is not admitted, the first map says nothing about the level of the cluster.
+    pub fn needs_full_stop(&self, is_admitted: bool) -> bool {
+        self.level < ReleaseLevel::OLDEST && (is_admitted || self.version > FIRST_MAP)
+    }
+
     /// The next map, which says that the cluster has reached this level.
     pub fn risen_to(&self, level: ReleaseLevel) -> Result<ClusterMap, Invalid> {
         assert!(

@@ -7,13 +7,12 @@
 //! 3. Present voters stay as far as these rules allow.
 //!
 //! The voters are chosen at the founding, and at the end of each change of the nodes. A cluster of an older release chooses them when
-//! it has level 15. Each map is decided by the voters of the map before, so one map may change them all.
+//! it is upgraded. Each map is decided by the voters of the map before, so one map may change them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::ClusterMap;
 use super::member::Member;
-use super::release::ReleaseLevel;
 use crate::types::ids::NodeId;
 use crate::types::limits::VOTERS_MAX;
 
@@ -28,11 +27,7 @@ fn deciding_zone<'a>(voters: &[&'a Member]) -> Option<(&'a str, usize)> {
 }
 
 /// The voters among these members.
-pub fn choose_voters(
-    members: &[Member],
-    present: &BTreeSet<NodeId>,
-    level: ReleaseLevel,
-) -> BTreeSet<NodeId> {
+pub fn choose_voters(members: &[Member], present: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut zones: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
     for member in members {
         zones.entry(&member.zone).or_default().push(member);
@@ -43,7 +38,7 @@ pub fn choose_voters(
     let ranks = 0..zones.values().map(Vec::len).max().unwrap_or(0);
     let in_turn = ranks.flat_map(|rank| zones.values().filter_map(move |members| members.get(rank)));
     let mut voters: Vec<&Member> = in_turn.copied().take(VOTERS_MAX).collect();
-    let must_spread = level.brings().chosen_voters && zones.len() >= ZONES_FOR_A_SPREAD;
+    let must_spread = zones.len() >= ZONES_FOR_A_SPREAD;
     while must_spread && deciding_zone(&voters).is_some() {
         voters.pop();
     }
@@ -55,8 +50,8 @@ impl ClusterMap {
     /// `None` while the nodes change, because the change chooses them.
     pub fn due_voters(&self, is_up: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let present = self.voters().collect();
-        let chosen = choose_voters(&self.layout.members, &present, self.level);
-        let may_choose = self.level.brings().chosen_voters && self.plans.change.is_none();
+        let chosen = choose_voters(&self.layout.members, &present);
+        let may_choose = self.plans.change.is_none();
         (may_choose && chosen != present && chosen.iter().copied().all(is_up)).then_some(chosen)
     }
 
@@ -102,7 +97,7 @@ mod tests {
         for (member, zone) in map.layout.members.iter_mut().zip(zones) {
             member.zone = format!("z{zone}");
         }
-        ClusterMap { level: ReleaseLevel::NEWEST, ..map }
+        map
     }
 
     #[test]
@@ -135,12 +130,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_cluster_warns_until_it_has_the_level_and_the_new_voters_are_up() {
+    fn an_older_cluster_warns_until_the_new_voters_are_up() {
         let map = map(&[2, 1, 1]);
-        let older = ClusterMap { level: ReleaseLevel(14), ..map.clone() };
-        assert!(older.voter_warning().is_some_and(|text| text.starts_with("zone z0 has 2 of the 4 voters")));
-        assert_eq!(older.with_due_voters(|_| true), None);
-        assert_eq!(choose_voters(&older.layout.members, &BTreeSet::new(), older.level).len(), 4);
+        assert!(map.voter_warning().is_some_and(|text| text.starts_with("zone z0 has 2 of the 4 voters")));
         assert_eq!(map.with_due_voters(|node| node != NodeId(3)), None);
         let next = map.with_due_voters(|node| node != NodeId(2)).expect("n2 gets no vote");
         assert_eq!((map.check_next(&next), next.voters().count()), (Ok(()), 3));

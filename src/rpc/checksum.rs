@@ -1,4 +1,4 @@
-//! Checksums of the messages between nodes, from protocol 2 on.
+//! Checksums of the messages between nodes.
 //!
 //! TCP has a checksum of only 16 bits. On a bad cable or network card, about one damaged packet in 65 000 passes it. The
 //! damaged record would be stored under a new checksum, and copied to the other replicas. So each message has a
@@ -27,7 +27,7 @@ fn add_entries(sum: &mut Hasher, entries: &[proto::PageEntry]) {
     entries.iter().for_each(|entry| add_all(sum, [&entry.suffix, &entry.record]));
 }
 
-/// The checksum of requests. The frame is empty below level 11, and then adds nothing.
+/// The checksum of requests.
 pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
     let mut sum = Hasher::new();
     sum.update(frame);
@@ -45,11 +45,7 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
                     add_all(&mut sum, [&delete.key, &delete.sort, &delete.context, &delete.request_id]);
                 }
             },
-            Some(
-                operation::Kind::HoldDead(dead)
-                | operation::Kind::PurgeDead(dead)
-                | operation::Kind::JudgeDead(dead),
-            ) => {
+            Some(operation::Kind::PurgeDead(dead) | operation::Kind::JudgeDead(dead)) => {
                 for record in &dead.records {
                     add_all(&mut sum, [&record.suffix, &record.digest]);
                     // Only a node that knows this field gets it.
@@ -83,7 +79,6 @@ pub fn of_requests(operations: &[proto::Operation], frame: &[u8]) -> u32 {
             None
             | Some(
                 operation::Kind::Fetch(_)
-                | operation::Kind::Offer(_)
                 | operation::Kind::Page(_)
                 | operation::Kind::Forward(_)
                 | operation::Kind::Ping(_)
@@ -131,7 +126,6 @@ pub fn of_answers(answers: &[proto::Answer], frame: &[u8]) -> u32 {
             }
             Some(answer::Kind::Transferred(page)) => {
                 add_entries(&mut sum, &page.entries);
-                // It is empty below level 6, and then adds nothing.
                 sum.update(&page.journal_end);
                 // Only a node that knows these fields asks for them.
                 if let Some(covered) = &page.covered {

@@ -40,7 +40,7 @@ use self::waiter::{End, Waiter};
 pub use self::waiter::{Heard, NoAnswer};
 use super::messages::PeerRequest;
 use super::messages::frames::{self, Head};
-use super::messages::hello::{Hello, HelloRefusal, Preamble, Release, Welcome};
+use super::messages::hello::{Hello, HelloRefusal, Preamble, Welcome};
 use super::messages::offers::Offer;
 use super::messages::records::FetchAnswer;
 use super::messages::status::Ping;
@@ -119,9 +119,8 @@ pub struct PeerLink {
 pub trait Introduction: Send + Sync + 'static {
     /// The preamble for a message that is sent now. It has the id of this node and its clocks.
     fn preamble(&self) -> Preamble;
-    /// Returns the level whose protocol this node uses with a node of the release `theirs`. Returns an error if the two
-    /// releases have no protocol in common.
-    fn agree(&self, theirs: &Release) -> Result<ReleaseLevel, Disagreement>;
+    /// Returns an error if this node has no protocol in common with a node whose release has this level.
+    fn agree(&self, theirs: ReleaseLevel) -> Result<(), Disagreement>;
 
     /// Takes note of what `peer` has said. It is called before other threads can see that the link is up.
     fn welcomed(&self, _peer: NodeId, _welcome: &Welcome) {}
@@ -463,19 +462,12 @@ impl PeerLink {
         observe: impl Fn(Stamp) + Send,
     ) -> Result<(), LinkError> {
         let mut client = client(channel);
-        let agreed = introduction.agree(&welcome.release);
-        let agreed = agreed.map_err(|why| LinkError::Broken(why.to_string()))?;
-        let has_checksums = agreed.brings().message_checksums;
+        introduction.agree(welcome.release.level).map_err(|why| LinkError::Broken(why.to_string()))?;
         let epoch = self.shared.epoch.fetch_add(1, Ordering::Relaxed) + 1;
         let sender = introduction.clone();
         let preamble = Box::new(move || sender.preamble());
-        let (stream, _guard) = OperationStream::open(
-            &self.shared.outbox,
-            preamble,
-            self.shared.vigil.clone(),
-            epoch,
-            has_checksums,
-        );
+        let (stream, _guard) =
+            OperationStream::open(&self.shared.outbox, preamble, self.shared.vigil.clone(), epoch);
         let mut answers = answer_to(client.exchange(stream)).await?;
         introduction.welcomed(welcome.node, &welcome);
         self.set_up();
@@ -485,9 +477,7 @@ impl PeerLink {
         loop {
             match answers.next().await {
                 Some(Ok(message)) => {
-                    if has_checksums
-                        && message.checksum != checksum::of_answers(&message.answers, &message.frame)
-                    {
+                    if message.checksum != checksum::of_answers(&message.answers, &message.frame) {
                         return Err(LinkError::Broken("an answer was damaged on its way".into()));
                     }
                     observe(Stamp(message.clock));

@@ -12,7 +12,7 @@
 //!
 //! # Versions
 //!
-//! Two nodes use the newest protocol that both speak. `src/ring/release.rs` says what each level brings.
+//! Two nodes use the newest protocol that both speak. `src/ring/release.rs` has the rules.
 //! New fields and new operations need no new protocol: an older node ignores a field that it does not know, and refuses an
 //! operation that it does not know as `BAD_REQUEST`.
 //!

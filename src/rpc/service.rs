@@ -6,7 +6,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub struct Sender {
     pub node: NodeId,
     /// Names the present process of that node.
     pub nonce: Nonce,
-    /// The founding id in its cluster map. Older releases name none.
+    /// The founding id in its cluster map. The first map has none.
     pub founding: Option<FoundingId>,
     /// The layout version that the request is based on.
     pub layout_version: LayoutVersion,
@@ -89,9 +89,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Decides whether a node that greets this one is accepted. If the greeting could not be decoded, the
     /// argument is the refusal that the other node must get.
     fn hello(&self, hello: Result<Hello, HelloRefusal>) -> BoxFuture<'_, Welcome>;
-    /// The level whose protocol this node uses with another one, if that node was accepted after a greeting. `nonce`
-    /// names the run of its process.
-    fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel>;
+    /// Whether another node was accepted after a greeting. `nonce` names the run of its process.
+    fn accepts(&self, node: NodeId, nonce: Nonce) -> bool;
     /// Whether an accepted process is still the present one of its node. If not, its stream must end.
     fn is_present(&self, node: NodeId, nonce: Nonce) -> bool;
     /// Must be called at the first request in the stream of an accepted node. It proves that the link is up at that node too.
@@ -173,8 +172,6 @@ struct AnswerStream<H> {
     first: Option<Sent>,
     gathering: Gathering,
     node: Arc<H>,
-    /// Whether the asking node expects checksums. It is set before the first request is answered.
-    has_checksums: Arc<AtomicBool>,
 }
 
 impl<H: PeerHandler> AnswerStream<H> {
@@ -203,8 +200,7 @@ impl<H: PeerHandler> AnswerStream<H> {
             }
             room -= 1;
         }
-        let has_checksums = self.has_checksums.load(Ordering::Acquire);
-        let checksum = if has_checksums { checksum::of_answers(&answers, &frame) } else { 0 };
+        let checksum = checksum::of_answers(&answers, &frame);
         proto::Answers { clock: self.node.clock().0, answers, checksum, frame: frame.into() }
     }
 }
@@ -334,18 +330,12 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let connection = request.extensions().get::<ConnectInfo>().cloned();
         let mut messages = request.into_inner();
         let (send, answers) = mpsc::unbounded_channel();
-        let has_checksums = Arc::new(AtomicBool::new(false));
-        let stream = AnswerStream {
-            answers,
-            first: None,
-            gathering: Gathering::default(),
-            node: node.clone(),
-            has_checksums: has_checksums.clone(),
-        };
+        let stream =
+            AnswerStream { answers, first: None, gathering: Gathering::default(), node: node.clone() };
         tokio::spawn(async move {
             let under_way = Arc::new(AtomicUsize::new(0));
             let mut sender: Option<Linked<H>> = None;
-            let mut awaits_ping = false;
+            let mut awaits_ping = true;
             while let Some(message) = messages.next().await {
                 let message = match message {
                     Ok(message) => message,
@@ -361,13 +351,10 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                 };
                 if sender.is_none() {
                     let Some((id, nonce)) = sender_of(&message) else { break };
-                    let Some(agreed) = node.accepts(id, nonce) else { break };
-                    has_checksums.store(agreed.brings().message_checksums, Ordering::Release);
-                    sender = Some(Linked { handler: node.clone(), id, nonce });
-                    awaits_ping = agreed.brings().first_pings;
-                    if !awaits_ping {
-                        node.called_by(id);
+                    if !node.accepts(id, nonce) {
+                        break;
                     }
+                    sender = Some(Linked { handler: node.clone(), id, nonce });
                     if let Some(connection) = &connection {
                         connection.keep();
                     }
@@ -376,9 +363,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
                 if !node.is_present(*id, *nonce) {
                     break;
                 }
-                if has_checksums.load(Ordering::Acquire)
-                    && message.checksum != checksum::of_requests(&message.operations, &message.frame)
-                {
+                if message.checksum != checksum::of_requests(&message.operations, &message.frame) {
                     tracing::error!(from = %id, "a message was damaged on its way; the connection ends");
                     break;
                 }
@@ -409,7 +394,8 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let node_id = own.as_ref().map(|(node, _)| node.to_string()).unwrap_or_default();
         let incomplete = own.and_then(|(_, completeness)| completeness.err()).unwrap_or_default();
         let map = map.unwrap_or_default().into();
-        Ok(Response::new(proto::PullMapResponse { map, cluster_name, node_id, incomplete }))
+        let release_level = ReleaseLevel::NEWEST.0;
+        Ok(Response::new(proto::PullMapResponse { map, cluster_name, node_id, incomplete, release_level }))
     }
 
     async fn decree(

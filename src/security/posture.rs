@@ -40,7 +40,7 @@ pub struct Posture {
     pub problem: String,
 }
 
-/// The name of a member, and its report. There is none if it does not answer, or runs an older release.
+/// The name of a member, and its report. There is none if it does not answer.
 pub type Report<'a> = (&'a str, Option<&'a Posture>);
 
 /// What the cluster map must say in [`crate::ring::access::Access::is_locked`]. `None` if it must stay as it is.

@@ -72,8 +72,6 @@ pub enum UserError {
     UnknownToken(TokenId),
     #[error("keyspace: there is no keyspace {0:?}; a right on a keyspace can be granted when it exists")]
     UnknownKeyspace(String),
-    #[error("users need all nodes on this release, and connected once with it; the cluster waits for {0}")]
-    OldNodes(String),
     #[error(transparent)]
     Invalid(#[from] Invalid),
 }
@@ -187,19 +185,6 @@ mod tests {
         UserEdit { name: "shop".into(), change, token, signing_key: None }
     }
 
-    #[test]
-    fn the_right_to_run_scripts_needs_level_9() {
-        let add = edit(UserChange::Add(vec![Right::Scripts]), None);
-        let old = ClusterMap { level: ReleaseLevel(8), ..samples::map(3) };
-        let refused = old.with_access(add.applied(&old, false).expect("possible")).expect_err("too old");
-        assert!(
-            refused.to_string().contains("level 9 for the right `scripts`, but has level 8"),
-            "{refused}"
-        );
-        let new = after(&ClusterMap { level: ReleaseLevel(9), ..old }, &add);
-        assert_eq!(new.access.users["shop"], BTreeSet::from([Right::Scripts]));
-    }
-
     /// Each map must also survive its encoding.
     fn after(map: &ClusterMap, edit: &UserEdit) -> ClusterMap {
         let next = map.with_access(edit.applied(map, false).expect("possible")).expect("valid");
@@ -253,16 +238,5 @@ mod tests {
         let anew = with_carts(&samples::changed(&audited, KeyspaceChange::Drop("carts".into())));
         assert_eq!(anew.access.users["shop"], BTreeSet::from([Right::Monitor]));
         assert!(anew.access.audited.is_empty());
-    }
-
-    #[test]
-    fn only_a_cluster_of_level_4_has_users_and_only_users_need_format_4() {
-        let old = ClusterMap { level: ReleaseLevel(3), ..samples::map(3) };
-        let access = edit(UserChange::Add(Vec::new()), None).applied(&old, false).expect("possible");
-        assert!(
-            old.with_access(access).expect_err("older nodes could not read it").problem.contains("level 4")
-        );
-        let without_users = after(&with_shop(), &edit(UserChange::Remove, None));
-        assert_eq!((with_shop().encode()[1], without_users.encode()[1]), (4, 3));
     }
 }

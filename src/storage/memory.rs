@@ -421,8 +421,6 @@ impl Storage for MemoryStorage {
 }
 
 impl Upkeep for MemoryStorage {
-    fn allow_new_format(&self) {}
-
     fn allow_companions(&self, head_of: HeadOf) {
         self.state.lock().head_of = Some(head_of);
     }

@@ -463,7 +463,7 @@ fn push_partition_key(out: &mut Vec<u8>, partition_key: &[u8]) {
 pub const VALUE_MARKER: u8 = b'Q';
 /// The format version of stored values that all releases can read. Its checksum is BLAKE3.
 pub const VALUE_VERSION: u8 = 1;
-/// The same format with XXH3 as its checksum, which is many times faster than BLAKE3. Releases below level 11 take it for damage.
+/// The same format with XXH3 as its checksum, which is many times faster than BLAKE3.
 pub const XXH3_VALUE_VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 8;
 /// The number of bytes that [`seal`] puts before the body.

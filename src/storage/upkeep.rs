@@ -36,14 +36,11 @@ pub type HeadOf = for<'a> fn(&[u8], &'a [u8]) -> Option<&'a [u8]>;
 
 /// A method that can fail may wait for the disk. The others never do.
 pub trait Upkeep: Send + Sync {
-    /// From now on the files may have the format of level 7. Files that have it keep it without this call.
-    fn allow_new_format(&self);
-
-    /// From now on tables may have the companion files of level 11, with the heads of their values. Each start must allow this anew.
+    /// From now on tables get companion files with the heads of their values. The storage itself does not know the format of records.
     fn allow_companions(&self, head_of: HeadOf);
 
     /// Removes all keys and lost ranges in the spans, durably, without a write for each key. Nothing may write to them meanwhile.
-    /// It can take as long as a step of the compaction. Returns false if the format or a full disk does not allow it. The caller must
+    /// It can take as long as a step of the compaction. Returns false if the engine or a full disk does not allow it. The caller must
     /// then delete each key.
     fn drop_spans(&self, spans: &[Span]) -> Result<bool, StorageError>;
 

@@ -172,7 +172,6 @@ pub struct WorkReport {
     pub reason: String,
     /// The nodes that the job waits for.
     pub waits_for: BTreeSet<NodeId>,
-    /// `None` from releases below level 14.
     pub backlog: Option<Backlog>,
 }
 

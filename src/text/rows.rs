@@ -3,8 +3,8 @@
 //! `{"key": text, "sort": text, "value": text, "expires_at_ms": number}`. Bytes that are not UTF-8 are
 //! written in base64, in a field whose name ends in `_b64` (`key_b64`, `sort_b64`, `value_b64`). Without
 //! `sort` the sort key is empty. Without `expires_at_ms` the value never expires, unless the keyspace has a
-//! time to live. A collection of the Redis front end has the field `type` beside its encoded value. Older releases refuse
-//! that field by rule 1, so they never load it as a string. With a *key field*, a row may have any fields:
+//! time to live. A collection of the Redis front end has the field `type` beside its encoded value.
+//! With a *key field*, a row may have any fields:
 //! that one is the key, and the whole row is the value.
 //!
 //! Invariants:

@@ -14,7 +14,7 @@ pub struct DeadRecord {
     pub storage_key: Vec<u8>,
     /// The digest of the record.
     pub digest: Digest,
-    /// The time of its entry in the leader's index of dead records. The record was dead by then. A leader below level 14 sends 0.
+    /// The time of its entry in the leader's index of dead records. The record was dead by then.
     pub listed_at: WallMs,
 }
 

@@ -42,7 +42,6 @@
 //!   judge age by stamps or dates, and would take those from the future for young.
 //! - Monotonic clocks measure how old a message or a fence is, and they stand still while a machine is suspended. The
 //!   receiver of a write adds that time (`src/rpc/suspensions.rs`), unless it has started during the suspension.
-//! - Releases below level 14 have no probations. A node of this release answers their requests, but leads no purge that needs one of them.
 //! - The hint of a fallback has a date if it was stored below level 15, or is on an old copy of a disk. Rule 6 may refuse it.
 //! - A replica with a full disk refuses the hints of fallbacks, and can't make room by a purge meanwhile.
 //! - If a `siblings` record has a live version beside tombstones, it is kept whole, because the tombstones'

@@ -70,7 +70,7 @@ pub const MESSAGE_BYTES_MAX: usize = 1 << 30;
 pub const CLUSTER_NAME_DEFAULT: &str = "quoral";
 /// The longest name of a cluster, node, zone, site or user.
 pub const NAME_BYTES: usize = 64;
-/// The longest name of a keyspace or an index, as in DynamoDB. One over [`NAME_BYTES`] needs level 12.
+/// The longest name of a keyspace or an index, as in DynamoDB.
 pub const LONG_NAME_BYTES: usize = 255;
 /// The most keyspaces in a cluster map. There is a limit because the map is always sent as a whole.
 pub const KEYSPACES_MAX: usize = 1_000;

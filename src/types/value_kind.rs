@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Invalid;
 
-/// How the bytes of a value are read. Only Redis commands look into a collection, and all four kinds of them need level 9.
+/// How the bytes of a value are read. Only Redis commands look into a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub enum ValueKind {
     #[default]

@@ -177,7 +177,7 @@ pub fn decode_for_get(bytes: &[u8]) -> Result<Record, BadBytes> {
     Ok(Record::Cas(CasVersion { ballot, is_vote, register, receipts: Receipts::default() }.into()))
 }
 
-/// An encoded record as a backup gets it. A restore drops receipts, holds and outboxes anyway, and older releases can't decode all of them.
+/// An encoded record as a backup gets it. A restore drops receipts, holds and outboxes anyway.
 pub fn for_backup(bytes: Bytes) -> Result<Bytes, BadBytes> {
     let [RECORD_MARKER, FORMAT_VERSION, CAS, ..] = bytes[..] else { return Ok(bytes) };
     let mut record = decode_for_get(&bytes)?;
@@ -187,12 +187,6 @@ pub fn for_backup(bytes: Bytes) -> Result<Bytes, BadBytes> {
         register.outbox = None;
     }
     Ok(encode_record(&record).into())
-}
-
-/// [`Record::is_collection`] for an encoded record. Only a `cas` record is decoded for it.
-pub fn is_collection(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[RECORD_MARKER, FORMAT_VERSION, CAS])
-        && decode_for_get(bytes).is_ok_and(|record| record.is_collection())
 }
 
 /// Reads only the stamp and the node of an encoded record. Returns `None` if it is not an `lww` record.

@@ -288,11 +288,6 @@ impl Record {
         }
     }
 
-    /// Whether this is a hash, a list or a set of either kind, which a release below level 9 can't decode.
-    pub fn is_collection(&self) -> bool {
-        self.cas().is_ok_and(|version| version.register.kind != ValueKind::Bytes)
-    }
-
     /// The context that contains all versions of a `siblings` record and everything that they replaced. It is
     /// empty for `lww`.
     pub fn context(&self) -> Context {

@@ -4,8 +4,8 @@
 //! A reader of one key passes the changes of the other keys in its shard. So its cursor has a hash of that key, and fits no other.
 //!
 //! The id of a log is a version of the cluster map, so another cluster may have it too. A cursor therefore says when its log was created.
-//! That time has the form of a position in [`CREATED_SHARD`]. Older releases ignore shards that they don't read, so they take such a
-//! cursor, and it needs no level. A cursor without the time is taken by any cluster.
+//! That time has the form of a position in [`CREATED_SHARD`].
+//! A cursor without the time is taken by any cluster.
 
 use std::collections::BTreeSet;
 

@@ -18,6 +18,7 @@ mod feed;
 mod formats;
 mod history;
 mod index;
+mod levels;
 mod quotas;
 mod retired;
 mod tables;
@@ -28,7 +29,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quoral::effort::effort;
-use quoral::ring::release::{Brings, ReleaseLevel};
+use quoral::ring::release::ReleaseLevel;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -115,8 +116,8 @@ impl Fixture {
         Fixture { name, cluster }
     }
 
-    fn brings(&self) -> Brings {
-        level_of(&self.name).brings()
+    fn level(&self) -> u32 {
+        level_of(&self.name).0
     }
 
     fn text(&self, file: &str) -> String {

@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quoral::node::config::Config;
+use quoral::node::host::datadir::DataDir;
 use quoral::node::lifecycle::bootstrap_map;
 use quoral::proto::{self, operation::Kind, peer_client::PeerClient};
 use quoral::ring::release::ReleaseLevel;
@@ -23,9 +24,7 @@ use self::counters::Counters;
 use crate::client::{MARGIN, channel};
 use crate::cluster::{BINARY, Cluster, Node, cli, copy_dir, eventually, free_ports, in_one_line, said};
 use crate::load::{Load, Plan, Report, missing};
-use crate::releases::{
-    LEVEL_1, LEVEL_7, LEVEL_10, RELEASE_0_1, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, binary_of, run,
-};
+use crate::releases::{last_release, run};
 
 const WITHIN: Duration = Duration::from_secs(60);
 /// How long all nodes must run the newer release before the level rises.
@@ -84,63 +83,42 @@ fn wait_for_level(all: &[SocketAddr], level: u32) {
     });
 }
 
-/// Only the first node runs this release. It must send the others nothing that they don't know.
-fn assert_level_7_is_kept(all: &[SocketAddr]) {
-    let ask = |command: &str| json(&all[..1], &Vec::from_iter(command.split(' ')));
-    assert!(ask("index create i --field f").expect_err("too early").contains("needs level 8 for indexes"));
-    ask("keyspace create sessions --conflicts cas").expect("a keyspace");
-    // Each node is the coordinator of some of these keys.
-    for key in 0..20 {
-        eventually(WITHIN, || ask(&format!("put k{key} open --keyspace sessions")));
-        let touched = ask(&format!("get k{key} --touch 1h --keyspace sessions")).expect("a touch");
-        assert!(touched.to_string().contains("open"), "{touched}");
-    }
+async fn wait_for_requests(load: &Load, counters: &mut Counters) {
+    counters.wait_for_round().await;
+    load.wait_for(20).await;
 }
 
-async fn wait_for_requests(load: &Load, counters: Option<&mut Counters>) {
-    match counters {
-        Some(counters) => {
-            counters.wait_for_round().await;
-            load.wait_for(20).await;
-        }
-        None => load.wait_for(200).await,
-    }
-}
-
-/// Three nodes get this release one by one while clients read and write. One of them goes back in between. When all run this
-/// release, the cluster has the newest level. If the old release has transactions, the clients use all four interfaces.
-async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
+/// Three nodes get this release one by one while clients read and write through all four interfaces. One of
+/// them goes back in between. When all run this release, the cluster has the newest level.
+async fn upgrade(old: &Path) -> (Cluster, Report) {
     let new = Path::new(BINARY);
+    let old_level = ReleaseLevel::OLDEST.0;
     let mut cluster = Cluster::made(3);
     let bootstrap = cluster.bootstrap();
     let all = cluster.all_clients();
-    // A release that knows levels begins at the lowest one.
-    let settle = if old_level > 1 { SETTLE } else { "" };
-    let has_counters = ReleaseLevel(old_level).brings().transactions;
     let restart_with = |node: &mut Node, binary: &Path| {
-        let ports = if has_counters { counters::sections(node) } else { String::new() };
-        restart(node, binary, &(ports + if binary == new { SETTLE } else { settle }), &bootstrap);
+        restart(node, binary, &(counters::sections(node) + SETTLE), &bootstrap);
     };
     cluster.nodes.iter_mut().for_each(|node| restart_with(node, old));
     cluster.wait_ready();
-    if old_level > 1 {
-        wait_for_level(&all, old_level);
-    }
-    let mut counters = if has_counters { Some(Counters::start(&cluster).await) } else { None };
+    wait_for_level(&all, old_level);
+    let mut counters = Counters::start(&cluster).await;
     let deadline = Duration::from_secs(2);
-    // A transaction waits in the queues of the nodes many times. Beside many puts it would miss its deadline on a small machine.
-    let (writers, readers) = if has_counters { (2, 1) } else { (8, 4) };
-    let load = Load::start(Plan { endpoints: all.clone(), writers, readers, deadline, name: "a".into() });
-    wait_for_requests(&load, counters.as_mut()).await;
+    // A transaction waits in the queues of the nodes many times. Beside many puts it would miss its deadline
+    // on a small machine.
+    let load =
+        Load::start(Plan { endpoints: all.clone(), writers: 2, readers: 1, deadline, name: "a".into() });
+    wait_for_requests(&load, &mut counters).await;
 
-    let newest = ReleaseLevel::NEWEST.0;
     for (at, binary) in [(0, new), (1, new), (1, old), (1, new), (2, new)] {
-        counters.iter().for_each(|counters| counters.excuse(Some(at)));
+        counters.excuse(Some(at));
         restart_with(&mut cluster.nodes[at], binary);
         cluster.nodes[at].wait_ready();
-        counters.iter().for_each(|counters| counters.excuse(None));
-        wait_for_requests(&load, counters.as_mut()).await;
-        if at < 2 && old_level < newest {
+        let (health, _) = cli(&all, &["health", "--all", "--wait", "15s"]);
+        assert!(health.status.success(), "{}", said(&health));
+        counters.excuse(None);
+        wait_for_requests(&load, &mut counters).await;
+        if at < 2 {
             eventually(WITHIN, || {
                 let status = json(&all[..1], &["status"])?;
                 assert_eq!(status["release_level"], old_level, "{status}");
@@ -148,15 +126,10 @@ async fn upgrade(old: &Path, old_level: u32) -> (Cluster, Report) {
                 if waits.contains("n3 must follow") { Ok(()) } else { Err(status.to_string()) }
             });
         }
-        if at == 0 && old_level == 7 {
-            assert_level_7_is_kept(&all);
-        }
     }
-    wait_for_level(&all, newest);
-    wait_for_requests(&load, counters.as_mut()).await;
-    if let Some(counters) = counters {
-        counters.stop().await;
-    }
+    wait_for_level(&all, ReleaseLevel::NEWEST.0);
+    wait_for_requests(&load, &mut counters).await;
+    counters.stop().await;
     let report = load.stop().await;
     println!(
         "{} acknowledged of {} requests, slowest {:?}, longest pause put {:?}, get {:?}, {:?}",
@@ -181,39 +154,19 @@ async fn assert_nothing_is_missing(cluster: &mut Cluster, report: &Report) {
     cluster.check();
 }
 
+/// When the level has risen, the old release is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ./check upgrade runs it"]
 async fn a_cluster_of_the_last_release_is_upgraded_while_it_serves() {
-    let Some(old) = binary_of(RELEASE_0_5) else { return };
-    let (mut cluster, report) = upgrade(&old, 15).await;
-    assert_nothing_is_missing(&mut cluster, &report).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check full runs it"]
-async fn a_cluster_of_each_older_release_is_upgraded_while_it_serves() {
-    let releases = [(RELEASE_0_1, 3), (LEVEL_7, 7), (LEVEL_10, 10), (RELEASE_0_3, 13), (RELEASE_0_4, 14)];
-    for (release, level) in releases {
-        println!("from {release}");
-        let Some(old) = binary_of(release) else { continue };
-        let (mut cluster, report) = upgrade(&old, level).await;
-        assert_nothing_is_missing(&mut cluster, &report).await;
-    }
-}
-
-/// When the level has risen, the old release is refused.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: ./check full runs it"]
-async fn a_cluster_is_upgraded_while_it_serves() {
-    let Some(old) = binary_of(LEVEL_1) else { return };
-    let (mut cluster, report) = upgrade(&old, 1).await;
+    let Some(old) = last_release() else { return };
+    let (mut cluster, report) = upgrade(&old).await;
     let new = Path::new(BINARY);
     let bootstrap = cluster.bootstrap();
 
     let node = &mut cluster.nodes[2];
     node.signal(Signal::TERM);
     assert!(node.ended(WITHIN).is_some(), "{}", node.log_tail(20));
-    assert_refused(node, &old, &bootstrap, "is from a newer release");
+    assert_refused(node, &old, &bootstrap, "was written by a newer release");
     restart(node, new, "", &bootstrap);
     node.wait_ready();
 
@@ -250,9 +203,9 @@ fn a_data_directory_of_a_newer_release_is_refused_and_left_alone() {
     node.wait_ready();
 }
 
-/// Greets the first node as the second one, with a release of this level. Then asks whether it is there, with a message
+/// Greets the first node as the second one, with the last release. Then asks whether it is there, with a message
 /// that has this checksum. Returns the answers, or `None` if the connection ends without them.
-async fn ping(cluster: &Cluster, start: u64, release_level: u32, checksum: u32) -> Option<proto::Answers> {
+async fn ping(cluster: &Cluster, start: u64, checksum: u32) -> Option<proto::Answers> {
     let [first, second] = &cluster.nodes[..] else { panic!("a cluster of two nodes") };
     let config = Config::load(&first.config).expect("a configuration");
     let hello = proto::HelloRequest {
@@ -263,7 +216,7 @@ async fn ping(cluster: &Cluster, start: u64, release_level: u32, checksum: u32) 
         nonce: format!("{start:016x}"),
         expected_node_id: first.id.clone(),
         starts: start,
-        release_level,
+        release_level: ReleaseLevel::OLDEST.0,
         ..Default::default()
     };
     let mut peer = PeerClient::new(channel(first.peer));
@@ -296,8 +249,6 @@ async fn ping(cluster: &Cluster, start: u64, release_level: u32, checksum: u32) 
     answers.message().await.ok().flatten()
 }
 
-/// Nodes of level 1 send no checksums and expect none. Between nodes of level 2 a message with a wrong one is not carried
-/// out.
 #[tokio::test]
 async fn a_damaged_message_ends_the_connection() {
     let mut cluster = Cluster::made(2);
@@ -305,77 +256,23 @@ async fn a_damaged_message_ends_the_connection() {
     // The id of the peer request, its keyspace, and the lengths of its empty keys.
     let right = crc32fast::hash(&[&7_u64.to_be_bytes()[..], &[0; 4 + 8 + 8]].concat());
     let of_answer = crc32fast::hash(&7_u64.to_be_bytes());
-    for (start, level, checksum, expected) in [
-        (1, 0, 0, Some(0)),
-        (2, 2, right, Some(of_answer)),
-        (3, 2, right ^ 1, None),
-        (4, 3, right, Some(of_answer)),
-    ] {
-        let answers = ping(&cluster, start, level, checksum).await;
-        assert_eq!(answers.as_ref().map(|answers| answers.checksum), expected, "{level}: {answers:?}");
+    for (start, checksum, expected) in
+        [(1, right, Some(of_answer)), (2, right ^ 1, None), (3, right, Some(of_answer))]
+    {
+        let answers = ping(&cluster, start, checksum).await;
+        assert_eq!(answers.as_ref().map(|answers| answers.checksum), expected, "{start}: {answers:?}");
         assert!(answers.is_none_or(|answers| answers.answers.len() == 1));
     }
     let log = cluster.nodes[0].log_text();
     assert_eq!(log.matches("a message was damaged on its way").count(), 1, "{log}");
 }
 
-/// The data directories of one node, as the older release has left them.
+/// The data directories of one of two nodes at level 1, each with a hint for the other node. The folder `map-1`
+/// has a cluster map of format 1, and `map-2` one of format 2.
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/fixtures/level-1.tar.gz");
 
-/// Runs a command that must succeed.
-fn must(at: &[SocketAddr], arguments: &[&str]) {
-    let (output, _) = cli(at, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", said(&output));
-}
-
-/// Writes the file [`FIXTURES`] anew. Of two nodes the second one is stopped before the last write, so the first one
-/// keeps a hint for it. The folder `map-1` has a cluster map of format 1, and `map-2` one of format 2.
-fn write_fixtures(old: &Path) {
-    let mut cluster = Cluster::made(2);
-    let bootstrap = cluster.bootstrap();
-    let made = cluster.dir.path().join("made");
-    let first = cluster.clients(&[0]);
-    for name in ["map-1", "map-2"] {
-        cluster.nodes.iter_mut().for_each(|node| restart(node, old, "", &bootstrap));
-        cluster.wait_ready();
-        must(&first, &["hints", "wait"]);
-        if name == "map-1" {
-            must(&first, &["keyspace", "create", "carts", "--conflicts", "siblings"]);
-            must(&first, &["put", "city", "Paris"]);
-            must(&first, &["put", "list", "one", "--sort", "a"]);
-            must(&first, &["put", "list", "two", "--sort", "b"]);
-            must(&first, &["put", "large", &"x".repeat(40_000)]);
-            must(&first, &["put", "gone", "soon"]);
-            must(&first, &["del", "gone"]);
-            must(&first, &["--keyspace", "carts", "put", "cart", "apples", "--blind"]);
-            must(&first, &["--keyspace", "carts", "put", "cart", "pears", "--blind"]);
-        } else {
-            must(&first, &["cluster", "weight", "n1", "2"]);
-        }
-        cluster.nodes[1].signal(Signal::TERM);
-        assert!(cluster.nodes[1].ended(WITHIN).is_some());
-        must(&first, &["put", "hinted", name, "--w", "1"]);
-        eventually(WITHIN, || {
-            let hints = json(&first, &["hints", "list"])?;
-            if hints.to_string().contains("\"hints\":1") { Ok(()) } else { Err(hints.to_string()) }
-        });
-        cluster.nodes[0].signal(Signal::TERM);
-        assert!(cluster.nodes[0].ended(WITHIN).is_some());
-        copy_dir(&cluster.nodes[0].data(), &made.join(name));
-    }
-    fs::create_dir_all(Path::new(FIXTURES).parent().expect("a folder")).expect("a folder");
-    run(Command::new("tar").arg("-czf").arg(FIXTURES).arg("-C").arg(&made).args(["map-1", "map-2"]))
-        .expect("packed");
-}
-
-/// This release opens the data directories of the older one, and reads everything in them.
-///
-/// To write the fixtures anew: `QUORAL_WRITE_FIXTURES=1 cargo test --test process upgrades::data_directories`
 #[test]
-fn data_directories_of_the_older_release_open() {
-    if std::env::var_os("QUORAL_WRITE_FIXTURES").is_some() {
-        write_fixtures(&binary_of(LEVEL_1).expect("the older release"));
-    }
+fn data_directories_of_the_first_level_open() {
     let dir = tempfile::tempdir().expect("a directory");
     run(Command::new("tar").arg("-xzf").arg(FIXTURES).arg("-C").arg(dir.path())).expect("unpacked");
     for name in ["map-1", "map-2"] {
@@ -413,9 +310,11 @@ fn data_directories_of_the_older_release_open() {
         let (status, _) = cli(&at, &["status", "-o", "json"]);
         assert_eq!(status.status.code(), Some(5), "one of two nodes is down: {}", said(&status));
         let status: Value = serde_json::from_slice(&status.stdout).expect("JSON");
-        assert_eq!(status["release_level"], 1, "an older release could still read the directory");
+        assert_eq!(status["release_level"], 1, "the level rises only with all nodes");
+        let level = DataDir::read_identity(&node.data()).expect("an identity").level;
+        assert_eq!(level, ReleaseLevel::NEWEST, "older releases must refuse the directory");
         let text = in_one_line(&said(&cli(&at, &["status"]).0));
-        assert!(text.contains("so clients can't use: users and audits, `cas` keyspaces"), "{text}");
+        assert!(text.contains("the cluster has level 1, not yet"), "{text}");
         assert!(text.contains("it waits for n2"), "{text}");
     }
 }

@@ -24,7 +24,7 @@ use crate::dynamodb::tables::table;
 use crate::feed::sites::site;
 
 /// The first level with this format.
-const LEVEL: u8 = 14;
+const LEVEL: u8 = 15;
 
 type Sections = Vec<(u8, Vec<u8>)>;
 type Forgery<'a> = &'a dyn Fn(&mut Sections);
@@ -43,7 +43,7 @@ const PARTS: [Part; 8] = [
                 ModesUpdate { restoring: Some("r1".into()), ..ModesUpdate::default() },
             )
         },
-        &[5],
+        &[5, 18],
     ),
     (with_index, &[6]),
     (with_site, &[4, 7]),
@@ -137,18 +137,14 @@ fn each_subset_of_the_parts_comes_back_and_has_only_its_own_sections() {
 }
 
 #[test]
-fn each_level_has_only_its_own_format() {
+fn a_map_of_a_lower_level_has_the_same_format_and_a_newer_one_is_refused() {
     let (map, _) = map_with(u8::MAX);
     let below = ClusterMap { level: ReleaseLevel(13), ..map.clone() };
-    assert_eq!(below.encode()[..3], [b'M', 8, 13]);
+    assert_eq!(below.encode()[..3], [b'M', 9, 13]);
     assert_eq!(ClusterMap::decode(&below.encode()).as_ref(), Ok(&below));
-    let newer = BadMap::Level(ReleaseLevel(99));
-    for (mut bytes, level, error) in
-        [(below.encode(), LEVEL, BadMap::Body), (map.encode(), 13, BadMap::Body), (map.encode(), 99, newer)]
-    {
-        bytes[2] = level;
-        assert_eq!(ClusterMap::decode(&bytes), Err(error));
-    }
+    let mut bytes = map.encode();
+    bytes[2] = 99;
+    assert_eq!(ClusterMap::decode(&bytes), Err(BadMap::Level(ReleaseLevel(99))));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use quoral::replica::duplicates;
 use quoral::replica::mint::{self, Mint, MintError, Minted, Minter};
 use quoral::replica::request_memory::RequestMemory;
-use quoral::replica::request_packs::Testimony;
 use quoral::replica::requests::{self, Fingerprint};
 use quoral::replica::stored;
 use quoral::storage::memory::MemoryStorage;
@@ -56,8 +55,7 @@ fn context_of(minted: &Minted) -> Context {
 
 impl Node {
     fn new() -> Node {
-        let mut minter = Minter::new(NodeId(1), Incarnation(7), Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT), 0);
-        minter.allow_folding();
+        let minter = Minter::new(NodeId(1), Incarnation(7), Hlc::new(Stamp(0), CLOCK_SKEW_DEFAULT), 0);
         Node { storage: MemoryStorage::new(), minter, dots: BTreeSet::new() }
     }
 
@@ -175,7 +173,7 @@ fn a_fold_does_not_make_a_live_write_that_was_sent_twice_a_late_copy() {
     let twin = other.write(0, &twice);
     let mut memory = RequestMemory::load(&other.storage, Mono(0)).expect("readable");
     let mut batch = Batch::new();
-    memory.remember(twin.entry.as_slice(), Testimony::Sure, true, WallMs(0), &mut batch);
+    memory.remember(twin.entry.as_slice(), WallMs(0), &mut batch);
     other.storage.write(&batch).expect("written");
     memory.note(&batch, 0, Mono(0));
 

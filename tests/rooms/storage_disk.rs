@@ -43,11 +43,7 @@ pub fn open(dir: &Path, engine: EngineKind) -> DiskStorage {
 }
 
 fn open_with(dir: &Path, options: Options) -> DiskStorage {
-    let storage = disk::open(dir, options).expect("storage opens");
-    if let Some(upkeep) = storage.upkeep() {
-        upkeep.allow_new_format();
-    }
-    storage
+    disk::open(dir, options).expect("storage opens")
 }
 
 /// Bytes that the tables can't compress.

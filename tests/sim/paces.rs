@@ -3,7 +3,7 @@
 use quoral::feed::entry::{Entry, Gap};
 use quoral::proto::{self, kv_client::KvClient};
 use quoral::replica::journal::{self, Head};
-use quoral::replica::request_packs::{Packs, Testimony};
+use quoral::replica::request_packs::Packs;
 use quoral::replica::requests::{RememberedRequest, WriteOutcome};
 use quoral::storage::{Batch, Storage};
 use quoral::telemetry::workers::Work;
@@ -80,7 +80,7 @@ fn many_request_ids_are_forgotten_in_growing_steps() {
         let ids = (0..IDS).map(|id| RememberedRequest { id: RequestId(id.into()), outcome });
         let mut batch = Batch::new();
         let packs = Packs::load(storage, Mono(0)).expect("readable");
-        packs.remember(&Vec::from_iter(ids), Testimony::Sure, &mut batch);
+        packs.remember(&Vec::from_iter(ids), &mut batch);
         batch
     });
     let metrics = cluster.hosts[0].service().expect("the node runs").coordinator.metrics.clone();

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{ClockReading, GetRequest, PutRequest, PutResponse};
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::route::Route;
 use quoral::ring::transition::plans::StagedChange;
 use tokio::task::JoinSet;
@@ -32,10 +31,6 @@ use crate::keyspaces::channel;
 use crate::operator::Operator;
 use crate::owners::{commit, is_over, member, step_until};
 
-/// The last level at which a coordinator stores a stamp without an offer.
-const BEFORE_OFFERS: ReleaseLevel = ReleaseLevel(10);
-/// With this `upgrade.settle_ms`, the level does not rise within a simulation.
-const HELD_MS: u64 = 86_400_000;
 /// How far the wrong clock is ahead. Nodes allow each other 500 ms.
 const AHEAD_MS: u64 = 240;
 /// How long a request may go on failing after all nodes are back.
@@ -73,7 +68,7 @@ impl NodeClock {
     }
 }
 
-/// Three nodes that are held at one level, and a host that sends requests.
+/// Three nodes, and a host that sends requests.
 pub struct Scene {
     cluster: Cluster,
     client: Operator,
@@ -83,9 +78,8 @@ pub struct Scene {
 
 impl Scene {
     /// With several keys, each node is the first home replica of some.
-    fn new(level: ReleaseLevel, offsets: [u64; 3], keys: usize) -> Scene {
-        let setup = Setup { level, settle_ms: HELD_MS, ..Setup::plain(1, &offsets, WEATHER) };
-        let mut cluster = Cluster::new(setup);
+    fn new(offsets: [u64; 3], keys: usize) -> Scene {
+        let mut cluster = Cluster::new(Setup::plain(1, &offsets, WEATHER));
         cluster.until_ready(10_000);
         step_until(&mut cluster, "a link between all nodes", 10_000, |cluster| cluster.missing().is_empty());
         let client = Operator::new(&mut cluster);
@@ -223,13 +217,14 @@ impl Scene {
                 }
             }
         }
-        assert_eq!(self.cluster.newest_map().level, self.cluster.setup.level, "the level was held");
     }
 }
 
 /// n3 loses its disk. It hears from n1, where the attempt has failed, before it gets the earlier write back from n2.
-fn repeat_after_a_refill(level: ReleaseLevel) {
-    let mut scene = Scene::new(level, [0, AHEAD_MS, 0], 16);
+#[test]
+fn a_repeat_is_not_lost_after_a_replica_was_refilled() {
+    apart!();
+    let mut scene = Scene::new([0, AHEAD_MS, 0], 16);
     scene.fail_first_attempts(&["n1"], 400);
     let cluster = &mut scene.cluster;
     cluster.crash(2, 1, false);
@@ -242,21 +237,11 @@ fn repeat_after_a_refill(level: ReleaseLevel) {
     scene.repeat_in_the_end();
 }
 
-#[test]
-fn a_repeat_is_not_lost_after_a_replica_was_refilled() {
-    apart!();
-    repeat_after_a_refill(ReleaseLevel::NEWEST);
-}
-
-#[test]
-fn a_repeat_is_not_lost_after_a_replica_was_refilled_before_offers() {
-    apart!();
-    repeat_after_a_refill(BEFORE_OFFERS);
-}
-
 /// The clock of n1 is ahead. While it is cut off with the first attempt, the repeat succeeds, and the key is written again.
-fn write_again_after_a_repeat(level: ReleaseLevel) {
-    let mut scene = Scene::new(level, [AHEAD_MS, 0, 0], 8);
+#[test]
+fn an_attempt_at_a_node_that_was_cut_off_replaces_no_later_write() {
+    apart!();
+    let mut scene = Scene::new([AHEAD_MS, 0, 0], 8);
     let clock = scene.clock_of("n1");
     scene.cluster.cut_off(0);
     scene.for_each_write(|write| async move {
@@ -281,16 +266,11 @@ fn write_again_after_a_repeat(level: ReleaseLevel) {
     }
 }
 
-/// Only offers promise this, so the test has no twin for the level before them.
-#[test]
-fn an_attempt_at_a_node_that_was_cut_off_replaces_no_later_write() {
-    apart!();
-    write_again_after_a_repeat(ReleaseLevel::NEWEST);
-}
-
 /// The write allows fallbacks, but the cluster has none.
-fn repeat_a_sloppy_write(level: ReleaseLevel) {
-    let mut scene = Scene::new(level, [0, AHEAD_MS, 0], 8);
+#[test]
+fn a_sloppy_repeat_can_be_read_or_says_sloppy() {
+    apart!();
+    let mut scene = Scene::new([0, AHEAD_MS, 0], 8);
     for write in &mut scene.writes {
         write.sloppy = Some(true);
     }
@@ -298,22 +278,12 @@ fn repeat_a_sloppy_write(level: ReleaseLevel) {
     scene.repeat_in_the_end();
 }
 
-#[test]
-fn a_sloppy_repeat_can_be_read_or_says_sloppy() {
-    apart!();
-    repeat_a_sloppy_write(ReleaseLevel::NEWEST);
-}
-
-#[test]
-fn a_sloppy_repeat_can_be_read_or_says_sloppy_before_offers() {
-    apart!();
-    repeat_a_sloppy_write(BEFORE_OFFERS);
-}
-
 /// While n4 replaces n1, only these two hear of the first attempt. By the wall clocks, the repeat comes when n4 has been an
 /// owner for over ten minutes, and the request id is not yet ten minutes old.
-fn repeat_long_after_a_change_of_owners(level: ReleaseLevel) {
-    let mut scene = Scene::new(level, [0, AHEAD_MS, 0], 1);
+#[test]
+fn a_repeat_is_not_lost_ten_minutes_after_a_change_of_owners() {
+    apart!();
+    let mut scene = Scene::new([0, AHEAD_MS, 0], 1);
     scene.begin_to_replace_n1();
     let joint_ms = scene.cluster.now_ms();
     scene.cluster.run_for(20);
@@ -327,21 +297,11 @@ fn repeat_long_after_a_change_of_owners(level: ReleaseLevel) {
     scene.repeat_in_the_end();
 }
 
-#[test]
-fn a_repeat_is_not_lost_ten_minutes_after_a_change_of_owners() {
-    apart!();
-    repeat_long_after_a_change_of_owners(ReleaseLevel::NEWEST);
-}
-
-#[test]
-fn a_repeat_is_not_lost_ten_minutes_after_a_change_of_owners_before_offers() {
-    apart!();
-    repeat_long_after_a_change_of_owners(BEFORE_OFFERS);
-}
-
 /// While n4 replaces n1, it coordinates the first attempt, and reaches only n1. The repeat comes in the joint phase.
-fn repeat_an_attempt_of_a_new_owner(level: ReleaseLevel) {
-    let mut scene = Scene::new(level, [0, AHEAD_MS, 0], 1);
+#[test]
+fn a_repeat_is_not_lost_after_an_attempt_at_a_new_owner() {
+    apart!();
+    let mut scene = Scene::new([0, AHEAD_MS, 0], 1);
     scene.begin_to_replace_n1();
     // With this deadline, a read of the newest stamp fails while `first_sent` is still valid.
     scene.fail_first_attempts(&["n4", "n1"], 100);
@@ -352,21 +312,9 @@ fn repeat_an_attempt_of_a_new_owner(level: ReleaseLevel) {
 }
 
 #[test]
-fn a_repeat_is_not_lost_after_an_attempt_at_a_new_owner() {
-    apart!();
-    repeat_an_attempt_of_a_new_owner(ReleaseLevel::NEWEST);
-}
-
-#[test]
-fn a_repeat_is_not_lost_after_an_attempt_at_a_new_owner_before_offers() {
-    apart!();
-    repeat_an_attempt_of_a_new_owner(BEFORE_OFFERS);
-}
-
-#[test]
 fn a_put_that_is_refused_for_the_age_of_its_id_says_why() {
     apart!();
-    let mut scene = Scene::new(ReleaseLevel::NEWEST, [0; 3], 1);
+    let mut scene = Scene::new([0; 3], 1);
     scene.cluster.crash(2, 1, false);
     scene.cluster.lose_disk(2);
     scene.cluster.heal();

@@ -144,12 +144,11 @@ fn operation(operation: proto::Operation) {
         Some(Asked::TransferRecords(wanted, _)) => again!(TransferRecords, wanted),
         Some(Asked::Salvage(wanted, _)) => again!(Salvage, wanted),
         Some(Asked::Copies(asked, _)) => again!(Copies, asked),
-        Some(Asked::HoldDead(dead, _)) => {
+        Some(Asked::JudgeDead(dead, _)) => {
             let is_record = |doomed: &DeadRecord| schema::split_record_key(&doomed.storage_key).is_some();
             assert!(dead.0.records.iter().all(is_record));
-            again!(HoldDead, dead);
+            again!(JudgeDead, dead);
         }
-        Some(Asked::JudgeDead(dead, _)) => again!(JudgeDead, dead),
         Some(Asked::PurgeDead(dead, _)) => again!(PurgeDead, dead),
         Some(Asked::RunRepair(run, _)) => again!(RunRepair, run),
         Some(Asked::Workers(ask, _)) => again!(Workers, ask),
@@ -225,7 +224,12 @@ fn answer(answer: proto::Answer) {
 /// Decodes a cluster map, and calls every function on it that a node calls.
 fn map(bytes: &[u8]) {
     let Ok(map) = ClusterMap::decode(bytes) else { return };
-    assert_eq!(map.encode(), bytes, "a map has one form only");
+    let written = map.encode();
+    assert!(
+        written == bytes || written[1] > bytes[1],
+        "a map has one form only in the format that is written"
+    );
+    assert_eq!(ClusterMap::decode(&written).as_ref(), Ok(&map));
     assert!(map.check_next(&map).is_err());
     let _ = (map.digest(), map.layout.owners.lists(), convert::layout_response(&map));
     for member in &map.layout.members {

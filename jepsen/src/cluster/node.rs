@@ -182,8 +182,7 @@ impl Node {
         let data = self.data();
         let data = data.strip_prefix(&self.dir).unwrap_or(&data).display();
         let engine = engine.name();
-        // Older releases refuse this key, even with an empty list.
-        let delays = if delays.is_empty() { String::new() } else { format!("peer_delays = {delays:?}\n") };
+        let delays = format!("peer_delays = {delays:?}\n");
         let (more, storage) = more.split_once("[storage]\n").unwrap_or((more, ""));
         let text = format!(
             "[node]\n{id}name = \"{name}\"\nzone = \"{zone}\"\ndata_dir = \"{data}\"\n\n[listen]\nclient = \"{client}\"\n\

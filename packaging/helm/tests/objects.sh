@@ -25,11 +25,10 @@ enter_without_pods() {
     done >/dev/null 2>&1 &
 }
 
-# Takes the chart that installs the release.
-refuses_harmful_upgrades_of() {
+refuses_harmful_upgrades() {
   local upgrade=(upgrade quoral "$chart") reuse=(upgrade quoral "$chart" --reuse-values) pod
   # The default tag is the version of each chart, and another image would restart the pods.
-  helm_does install quoral "$1" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2,image.tag=same \
+  helm_does install quoral "$chart" --set firstNodes=5,replicas=5,storage.size=1024Mi,storage.className=7-fast,nodeIdPrefix=2,image.tag=same \
     --set security.mode=off
   helm_refuses "firstNodes can't be changed from 5 to 3" "${upgrade[@]}" --set image.tag=next
   helm_refuses "firstNodes can't be changed from 5 to 6" "${reuse[@]}" --set firstNodes=6,replicas=6 --no-hooks
@@ -53,30 +52,10 @@ refuses_harmful_upgrades_of() {
 
 test_harmful_upgrades_are_refused() {
   enter_without_pods present
-  refuses_harmful_upgrades_of "$chart"
+  refuses_harmful_upgrades
   # The way out for a release whose values are wrong already.
   kubectl delete configmap quoral >/dev/null
   helm_does upgrade quoral "$chart" --reuse-values --set firstNodes=4
-}
-
-test_a_release_of_the_older_chart_is_guarded_and_upgraded() {
-  local old_chart
-  # This is the last chart that checks neither members nor volumes.
-  if ! old_chart=$(chart_of 68054dce153c399f0b7cadc89ab4e3c20d8df510); then
-    echo "SKIPPED: upgrades from an older Helm chart: this clone lacks its commit"
-    return
-  fi
-  enter_without_pods older
-  refuses_harmful_upgrades_of "$old_chart"
-  helm_does rollback quoral 1
-
-  # The longest name that the older chart takes, with all kinds of objects.
-  local release=a-name-with-45-characters-that-is-still-taken before
-  enter_without_pods older-names
-  helm_does install "$release" "$old_chart" --set backup.enabled=true,backup.existingClaim=backups,mirrors.us.enabled=true,image.tag=same
-  before=$(objects)
-  helm_does upgrade "$release" "$chart" --reuse-values
-  expect "$(objects | grep -v -- '-rollback ' | sed -E 's/\?majority|"serviceAccount(Name)?":"default",|\[security\]\\nmode = \\"off\\"\\n\\n//g')" "$before"
 }
 
 test_pods_are_deleted_only_on_request() {

@@ -24,20 +24,9 @@ test_it_is_installed_and_upgraded() {
   upgrades_under_load 1
 }
 
-test_the_chart_of_release_0_4_is_upgraded_three_times() {
-  local old_chart
-  if ! old_chart=$(chart_of c760d36f); then
-    echo "SKIPPED: upgrades from the Helm chart of 0.4.0: this clone lacks its commit"
-    return
-  fi
+test_it_is_upgraded_three_times() {
   machines a b c
-  # The machines have only the image of today's program.
-  helm_does install quoral "$old_chart" --set "$small,image.tag=$("$program" --version | cut -d ' ' -f 2)"
-  # That program founds an open cluster only when it is told to.
-  kubectl set env statefulset/quoral QUORAL_SECURITY_MODE=off QUORAL_BOOTSTRAP_NEW_CLUSTER=true >/dev/null
-  kubectl delete pods --all --grace-period 1 >/dev/null
-  await quoral put greeting hello
-  await_rollout
+  helm_does install quoral "$chart" --set "$small,security.mode=off" --wait
   upgrades_under_load 3
 }
 

@@ -238,7 +238,7 @@ pub struct PutTypedRequest {
     #[prost(message, optional, tag = "1")]
     pub put: ::core::option::Option<PutRequest>,
     /// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
-    /// From level 12 on, "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
+    /// "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
     #[prost(string, tag = "2")]
     pub r#type: ::prost::alloc::string::String,
 }
@@ -704,7 +704,7 @@ pub struct TransactResult {
     #[prost(sint64, tag = "3")]
     pub number: i64,
     /// Whether it is unknown if the condition holds. Once an action has failed, the transaction does not wait for the other keys,
-    /// for example for those that another transaction holds. Release 0.3.0 never sets this.
+    /// for example for those that another transaction holds.
     #[prost(bool, tag = "4")]
     pub unjudged: bool,
 }
@@ -1106,7 +1106,7 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("quoral.v1.Kv", "GetAndTouch"));
             self.inner.unary(req, path, codec).await
         }
-        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace and the
         /// right `write`. It has no condition, so `applied` is true.
         pub async fn put_typed(
             &mut self,
@@ -1281,7 +1281,7 @@ pub mod kv_server {
             tonic::Response<super::ConditionalResponse>,
             tonic::Status,
         >;
-        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        /// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace and the
         /// right `write`. It has no condition, so `applied` is true.
         async fn put_typed(
             &self,
@@ -2426,7 +2426,7 @@ pub struct NodeStatus {
     #[prost(bool, tag = "21")]
     pub disk_full: bool,
     /// The release that the node ran when it was last connected to the answering node, and its level. Empty and 0 if it was
-    /// not connected yet. Releases of level 1 do not tell their name.
+    /// not connected yet.
     #[prost(string, tag = "22")]
     pub release: ::prost::alloc::string::String,
     #[prost(uint32, tag = "23")]
@@ -2449,14 +2449,14 @@ pub struct NodeStatus {
     pub failed_reads: ::core::option::Option<RecentFailures>,
     #[prost(message, optional, tag = "29")]
     pub failed_writes: ::core::option::Option<RecentFailures>,
-    /// Not set if the node does not answer, or runs a release below level 14.
+    /// Not set if the node does not answer.
     #[prost(message, optional, tag = "30")]
     pub trends: ::core::option::Option<Trends>,
     /// The hints that this node keeps as a fallback, for all other nodes. They may be the only copies of acknowledged sloppy writes.
     /// 0 if the node does not answer.
     #[prost(uint64, tag = "31")]
     pub only_copies: u64,
-    /// "lsm" or "sled". Empty if the node did not answer, or runs a release below level 15.
+    /// "lsm" or "sled". Empty if the node did not answer.
     #[prost(string, tag = "32")]
     pub engine: ::prost::alloc::string::String,
     /// Whether anti-entropy has found the node's replicas equal since the last write of `hints_refused`.
@@ -2632,7 +2632,6 @@ pub struct StatusResponse {
     /// The other sites of each keyspace.
     #[prost(message, repeated, tag = "20")]
     pub sites: ::prost::alloc::vec::Vec<SiteStatus>,
-    /// Not set by releases below level 14.
     #[prost(message, optional, tag = "21")]
     pub histories: ::core::option::Option<HistoriesStatus>,
     /// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
@@ -2642,7 +2641,7 @@ pub struct StatusResponse {
     /// The same as in PlanResponse.
     #[prost(string, tag = "23")]
     pub automatic: ::prost::alloc::string::String,
-    /// The fields below are text for people, and are not set by releases below level 15.
+    /// The fields below are text for people.
     /// The node or zone whose loss would make further requests fail, and what to do about it. Empty if there is none.
     #[prost(string, tag = "24")]
     pub fatal_loss: ::prost::alloc::string::String,
@@ -2876,22 +2875,22 @@ pub struct CreateKeyspaceRequest {
     pub sloppy: bool,
     #[prost(uint64, tag = "7")]
     pub ttl_ms: u64,
-    /// As in KeyspaceInfo. A release below level 6 ignores both, so look at the answer.
+    /// As in KeyspaceInfo.
     #[prost(bool, tag = "8")]
     pub feed: bool,
     /// A name of up to 64 letters, digits and the characters `._-`.
     #[prost(string, tag = "9")]
     pub restoring: ::prost::alloc::string::String,
-    /// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
+    /// As in KeyspaceInfo. Restores use it.
     #[prost(string, tag = "10")]
     pub table: ::prost::alloc::string::String,
-    /// Keeps the changes of a `cas` keyspace. A release below level 14 ignores both, so look at the answer.
+    /// Keeps the changes of a `cas` keyspace.
     #[prost(bool, tag = "11")]
     pub history: bool,
     /// The shards of that history, a power of two up to 256 and the number of partitions. 0 means 4.
     #[prost(uint32, tag = "12")]
     pub history_shards: u32,
-    /// As in KeyspaceInfo. A release below level 15 ignores it, so look at the answer.
+    /// As in KeyspaceInfo.
     #[prost(uint64, tag = "13")]
     pub quota_bytes: u64,
 }
@@ -3002,7 +3001,7 @@ pub struct ReplicaView {
     /// The versions that it has, as text for people; "none" if it has none, "?" if it did not answer.
     #[prost(string, tag = "6")]
     pub version: ::prost::alloc::string::String,
-    /// Whether this home replica lacks a version that another node has. Not set by releases below level 15.
+    /// Whether this home replica lacks a version that another node has.
     #[prost(bool, tag = "7")]
     pub stale: bool,
 }
@@ -3112,7 +3111,7 @@ pub struct Worker {
     /// Ids of the nodes that the job waits for.
     #[prost(string, repeated, tag = "8")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// As `oldest_ms` and `workable_ms` in JobBacklog. Not set by releases below level 14.
+    /// As `oldest_ms` and `workable_ms` in JobBacklog.
     #[prost(uint64, optional, tag = "9")]
     pub backlog_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "10")]
@@ -3214,7 +3213,7 @@ pub struct TopResponse {
     /// The requests that clients have sent to these nodes are not in the lists.
     #[prost(message, repeated, tag = "4")]
     pub missing: ::prost::alloc::vec::Vec<MissingNode>,
-    /// The largest partition keys with all their rows, and the largest single rows. Not set by releases below level 15.
+    /// The largest partition keys with all their rows, and the largest single rows.
     #[prost(message, repeated, tag = "5")]
     pub largest_keys: ::prost::alloc::vec::Vec<LargeKey>,
     #[prost(message, repeated, tag = "6")]
@@ -4669,8 +4668,7 @@ pub struct AddTokenRequest {
     /// 0 means that the token does not expire.
     #[prost(uint64, tag = "2")]
     pub expires_in_ms: u64,
-    /// Whether the token can also sign DynamoDB requests: its id is the access key, and the token is the secret key. A release
-    /// below level 12 ignores this, so look at the answer.
+    /// Whether the token can also sign DynamoDB requests: its id is the access key, and the token is the secret key.
     #[prost(bool, tag = "3")]
     pub dynamodb: bool,
 }
@@ -5497,7 +5495,7 @@ pub struct WatchRequest {
     /// `whole` it also reads a keyspace that is closed for a restore.
     #[prost(bool, tag = "6")]
     pub scan_only: bool,
-    /// With `whole`: each value is replaced by its hash, which is enough to compare two sites. From level 10 on.
+    /// With `whole`: each value is replaced by its hash, which is enough to compare two sites.
     #[prost(bool, tag = "7")]
     pub hashed: bool,
 }
@@ -5536,7 +5534,7 @@ pub struct WatchResponse {
     /// How many partitions the scan has not finished. No mark comes before this is 0.
     #[prost(uint32, tag = "5")]
     pub partitions_left: u32,
-    /// No change was read before this time, by the clock of the node. From level 10 on.
+    /// No change was read before this time, by the clock of the node.
     #[prost(uint64, tag = "6")]
     pub read_at_ms: u64,
 }
@@ -5925,7 +5923,7 @@ pub mod feed_client {
         }
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
         /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
-        /// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        /// `read` for the whole of each keyspace.
         pub async fn catch_up(
             &mut self,
             request: impl tonic::IntoRequest<super::CatchUpRequest>,
@@ -5997,7 +5995,7 @@ pub mod feed_server {
         >;
         /// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
         /// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
-        /// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        /// `read` for the whole of each keyspace.
         async fn catch_up(
             &self,
             request: tonic::Request<super::CatchUpRequest>,

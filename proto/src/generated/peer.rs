@@ -53,10 +53,10 @@ pub struct HelloRequest {
     #[prost(bool, tag = "10")]
     pub is_new: bool,
     /// The level of the caller's release (see src/ring/release.rs). It is also the newest protocol that the caller speaks;
-    /// the two nodes use the newest one that both speak. Releases of level 1 leave this at 0.
+    /// the two nodes use the newest one that both speak.
     #[prost(uint32, tag = "11")]
     pub release_level: u32,
-    /// The founding id in the caller's cluster map (see src/ring/founding.rs); 0 if it has none. Older releases leave it at 0.
+    /// The founding id in the caller's cluster map (see src/ring/founding.rs); 0 if it has none.
     #[prost(fixed64, tag = "12")]
     pub founding_id: u64,
     /// The rank of the caller's data directory (see src/ring/disks.rs). It has none until it is admitted.
@@ -100,12 +100,12 @@ pub struct HelloResponse {
     /// above this one, and call again. Then it is refilled.
     #[prost(uint64, tag = "12")]
     pub renew_above: u64,
-    /// The level of the answering node's release, and the name of the release. Releases of level 1 leave them out.
+    /// The level of the answering node's release, and the name of the release.
     #[prost(uint32, tag = "13")]
     pub release_level: u32,
     #[prost(string, tag = "14")]
     pub release: ::prost::alloc::string::String,
-    /// Whether the caller is refused because its data directory is an older copy. Releases before 0.2.0 leave it out.
+    /// Whether the caller is refused because its data directory is an older copy.
     #[prost(bool, optional, tag = "16")]
     pub older_copy: ::core::option::Option<bool>,
     /// The host:port at which Redis clients reach the answering node; empty if it does not serve them.
@@ -148,13 +148,13 @@ pub struct Operations {
     /// An upper bound of the caller's hybrid logical clock that is on stable storage; 0 if there is none.
     #[prost(uint64, tag = "10")]
     pub durable_clock: u64,
-    /// From protocol 2 on: a checksum of the keys and records in this message (see src/rpc/checksum.rs).
+    /// A checksum of the keys and records in this message (see src/rpc/checksum.rs).
     #[prost(fixed32, tag = "11")]
     pub checksum: u32,
     /// As in HelloRequest. The caller may have got it after its greeting.
     #[prost(fixed64, tag = "12")]
     pub founding_id: u64,
-    /// From level 11 on: the offers of puts and the reads of gets, one after the other. src/rpc/messages/frames.rs encodes
+    /// The offers of puts and the reads of gets, one after the other. src/rpc/messages/frames.rs encodes
     /// them. Their ids are counted together with those of the operations.
     #[prost(bytes = "bytes", tag = "13")]
     pub frame: ::prost::bytes::Bytes,
@@ -181,7 +181,7 @@ pub struct Operation {
     pub until_us: u64,
     #[prost(
         oneof = "operation::Kind",
-        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 30, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 94, 44, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 61, 62, 70"
+        tags = "5, 6, 7, 8, 9, 10, 11, 13, 14, 15, 16, 17, 18, 20, 21, 22, 23, 31, 34, 40, 41, 42, 43, 90, 91, 92, 93, 94, 45, 46, 50, 51, 52, 53, 54, 55, 58, 60, 61, 62, 70"
     )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
@@ -227,16 +227,13 @@ pub mod operation {
         /// Asks what the answering node's background jobs do. If the text is not empty, this kind of work is begun first.
         #[prost(string, tag = "23")]
         Workers(::prost::alloc::string::String),
-        /// Asks which of these records the answering node holds exactly like this, on stable storage. Only nodes below level 14 ask this.
-        #[prost(message, tag = "30")]
-        HoldDead(super::DeadRecords),
         /// Deletes these records, if they are still the same.
         #[prost(message, tag = "31")]
         PurgeDead(super::DeadRecords),
-        /// From level 14 on: asks whether the answering node agrees that these records are purged.
+        /// Asks whether the answering node agrees that these records are purged.
         #[prost(message, tag = "34")]
         JudgeDead(super::DeadRecords),
-        /// The questions of `cas` keyspaces, from level 5 on. `src/rpc/messages/cas.rs` says how they are encoded.
+        /// The questions of `cas` keyspaces. `src/rpc/messages/cas.rs` says how they are encoded.
         #[prost(bytes, tag = "40")]
         Prepare(::prost::bytes::Bytes),
         #[prost(bytes, tag = "41")]
@@ -245,53 +242,50 @@ pub mod operation {
         Propose(::prost::bytes::Bytes),
         #[prost(uint64, tag = "43")]
         Fence(u64),
-        /// From level 14 on: an `accept` with an annex or for a quick vote, and the question for an entry of the annexes.
+        /// An `accept` with an annex or for a quick vote, and the question for an entry of the annexes.
         #[prost(bytes, tag = "90")]
         AcceptAnnexed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "91")]
         AskAnnexes(::prost::bytes::Bytes),
-        /// From level 14 on: the question to the runner of a transaction whether a ban may be removed.
+        /// The question to the runner of a transaction whether a ban may be removed.
         #[prost(bytes, tag = "92")]
         AskRunner(::prost::bytes::Bytes),
-        /// From level 14 on: tells the filer of a shard which keys have changes. src/rpc/messages/filing.rs encodes the body.
+        /// Tells the filer of a shard which keys have changes. src/rpc/messages/filing.rs encodes the body.
         #[prost(bytes, tag = "93")]
         FileChanges(::prost::bytes::Bytes),
-        /// From level 15 on: a `propose` for a guest, or for a write that another coordinator has yielded.
+        /// A `propose` for a guest, or for a write that another coordinator has yielded.
         #[prost(bytes, tag = "94")]
         ProposeAs(::prost::bytes::Bytes),
-        /// Not used, and refused: offers travel in `Operations.frame`.
-        #[prost(message, tag = "44")]
-        Offer(super::Offer),
-        /// The requests about open `lww` puts, from level 11 on. src/rpc/messages/offers.rs encodes the bodies.
+        /// The requests about open `lww` puts. src/rpc/messages/offers.rs encodes the bodies.
         #[prost(bytes, tag = "45")]
         ListConsents(::prost::bytes::Bytes),
         #[prost(bytes, tag = "46")]
         AwaitPuts(::prost::bytes::Bytes),
-        /// From level 6 on. src/rpc/messages/feed.rs encodes the bodies.
+        /// src/rpc/messages/feed.rs encodes the bodies.
         #[prost(bytes, tag = "50")]
         ListJournal(::prost::bytes::Bytes),
         #[prost(bytes, tag = "51")]
         FetchListed(::prost::bytes::Bytes),
         #[prost(bytes, tag = "52")]
         BackupMarks(::prost::bytes::Bytes),
-        /// From level 8 on. src/rpc/messages/index.rs encodes the bodies.
+        /// src/rpc/messages/index.rs encodes the bodies.
         #[prost(bytes, tag = "53")]
         ListEntries(::prost::bytes::Bytes),
         #[prost(bytes, tag = "54")]
         ListBuilds(::prost::bytes::Bytes),
-        /// From level 10 on. src/rpc/messages/feed.rs encodes the body.
+        /// src/rpc/messages/feed.rs encodes the body.
         #[prost(bytes, tag = "55")]
         SiteMarks(::prost::bytes::Bytes),
-        /// From level 14 on. src/rpc/messages/feed.rs encodes the body.
+        /// src/rpc/messages/feed.rs encodes the body.
         #[prost(bytes, tag = "58")]
         AskNotes(::prost::bytes::Bytes),
         /// Asks for the answering node's busiest keys and slowest requests.
         #[prost(bool, tag = "60")]
         Top(bool),
-        /// From level 15 on. Asks for the answering node's largest keys. The answer is a `top`.
+        /// Asks for the answering node's largest keys. The answer is a `top`.
         #[prost(bool, tag = "61")]
         Largest(bool),
-        /// From level 15 on. src/rpc/messages/usage.rs encodes the body.
+        /// src/rpc/messages/usage.rs encodes the body.
         #[prost(bytes, tag = "62")]
         AskUsage(::prost::bytes::Bytes),
         /// Asks for the requests that the answering node has finished, from this slot of time on (see src/telemetry/history.rs).
@@ -305,8 +299,8 @@ pub struct Store {
     /// In the format of src/version/codec.rs.
     #[prost(bytes = "bytes", tag = "1")]
     pub record: ::prost::bytes::Bytes,
-    /// Whether this is a new write. A new write is not stored if a greater stamp is there; the answer is then
-    /// `superseded`. If this is false, it is a repair, which is always merged.
+    /// Whether this is a new write. It is acknowledged and its request id is remembered, even if a greater stamp is
+    /// there. If this is false, it is a repair.
     #[prost(bool, tag = "2")]
     pub fresh: bool,
     /// If the record comes from a hint: when the hint was written, by the sender's clock, in milliseconds since
@@ -327,25 +321,16 @@ pub struct Store {
     #[prost(bool, tag = "6")]
     pub exchange: bool,
     /// Whether the read of a key sends the record, and waits until it is stored. If a greater stamp is there, the
-    /// answer is `superseded`, so that the read returns the newer version. Older nodes ignore this field.
+    /// answer is `superseded`, so that the read returns the newer version.
     #[prost(bool, tag = "7")]
     pub read: bool,
-    /// With `fresh`: whether the coordinator will give the write no other stamp. Then the write is acknowledged and
-    /// its request id is remembered, even if a greater stamp is there. Older nodes ignore this field.
+    /// Set with `fresh` for a home replica. Release 0.5.0 needs it.
     #[prost(bool, tag = "8")]
     pub final_stamp: bool,
     /// The reader of a feed has found the record on a node that may only copy the partition. It is stored only if both nodes
     /// agree on `last_added` too.
     #[prost(bool, tag = "9")]
     pub witnessed: bool,
-}
-/// Not used: see `Operation.offer`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Offer {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub terms: ::prost::bytes::Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub record: ::prost::bytes::Bytes,
 }
 /// Reads a record.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -363,8 +348,7 @@ pub struct Fetch {
     /// Whether the caller's own record is damaged. If the record here is damaged too, the answer is `damaged`.
     #[prost(bool, tag = "4")]
     pub heal: bool,
-    /// Whether a repeated write reads. Then the node also answers with a version that it hides from gets. Older nodes ignore this
-    /// field.
+    /// Whether a repeated write reads. Then the node also answers with a version that it hides from gets.
     #[prost(bool, tag = "5")]
     pub repeat: bool,
 }
@@ -373,15 +357,6 @@ pub struct Fetch {
 pub struct FindRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub request_id: ::prost::bytes::Bytes,
-    /// If this is set, the node refuses to answer about an `lww` write of which it is no witness (see
-    /// src/quorum/inquiry.rs). It also leaves out a write that came as a copy and was not stored.
-    /// Older nodes ignore this field.
-    #[prost(bool, tag = "2")]
-    pub as_witness: bool,
-    /// The stamp of the version that has won against the write, if the asked node has made that version. Otherwise 0.
-    /// Only nodes below level 11 set and read this field.
-    #[prost(uint64, tag = "3")]
-    pub own_winner: u64,
     /// The request id is at most so many milliseconds old. Not set if that is not known.
     #[prost(uint64, optional, tag = "4")]
     pub age_ms: ::core::option::Option<u64>,
@@ -443,7 +418,7 @@ pub struct CompareItems {
     #[prost(fixed32, tag = "3")]
     pub salt: u32,
     /// If `to_key` is set, there is one list, and it covers only the storage keys from `from_key` up to, but without,
-    /// `to_key`. From level 14 on.
+    /// `to_key`.
     #[prost(bytes = "bytes", tag = "4")]
     pub from_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
@@ -465,8 +440,7 @@ pub struct FetchItems {
     pub to_key: ::prost::bytes::Bytes,
 }
 /// Asks for the next records of a partition in the order of their keys, for a node that needs all of them (see
-/// src/rebalance/mod.rs). The keyspace is the operation's keyspace_id. An older node refuses this question as
-/// BAD_REQUEST.
+/// src/rebalance/mod.rs). The keyspace is the operation's keyspace_id.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferRecords {
     #[prost(uint32, tag = "1")]
@@ -522,7 +496,7 @@ pub struct DeadRecord {
     pub suffix: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub digest: ::prost::bytes::Bytes,
-    /// The time of its entry in the sender's index of dead records, in milliseconds since 1970. 0 below level 14.
+    /// The time of its entry in the sender's index of dead records, in milliseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub listed_at_ms: u64,
 }
@@ -559,17 +533,16 @@ pub struct FetchPage {
     pub reverse: bool,
     #[prost(uint32, tag = "7")]
     pub items: u32,
-    /// The digest of the page that the caller has, or empty. Older releases ignore it.
+    /// The digest of the page that the caller has, or empty.
     #[prost(bytes = "bytes", tag = "8")]
     pub have: ::prost::bytes::Bytes,
-    /// The caller's sum of the Merkle leaf that has the whole page, or empty. Older releases ignore it.
+    /// The caller's sum of the Merkle leaf that has the whole page, or empty.
     #[prost(bytes = "bytes", tag = "9")]
     pub leaf_sum: ::prost::bytes::Bytes,
-    /// From level 14 on. If it is not set, the page has all records.
+    /// If it is not set, the page has all records.
     #[prost(message, optional, tag = "10")]
     pub omission: ::core::option::Option<Omission>,
-    /// Asks a fallback for the hints that it keeps. Both bounds must be those of one partition key. An older release ignores
-    /// this, and refuses the request because it is no home replica.
+    /// Asks a fallback for the hints that it keeps. Both bounds must be those of one partition key.
     #[prost(bool, tag = "11")]
     pub stand_in: bool,
 }
@@ -615,10 +588,10 @@ pub struct Answers {
     pub clock: u64,
     #[prost(message, repeated, tag = "2")]
     pub answers: ::prost::alloc::vec::Vec<Answer>,
-    /// From protocol 2 on: a checksum of the keys and records in this message (see src/rpc/checksum.rs).
+    /// A checksum of the keys and records in this message (see src/rpc/checksum.rs).
     #[prost(fixed32, tag = "3")]
     pub checksum: u32,
-    /// From level 11 on: the votes on offers. src/rpc/messages/frames.rs encodes them.
+    /// The votes on offers. src/rpc/messages/frames.rs encodes them.
     #[prost(bytes = "bytes", tag = "4")]
     pub frame: ::prost::bytes::Bytes,
 }
@@ -678,7 +651,7 @@ pub mod answer {
         Disk(super::DiskReport),
         #[prost(message, tag = "23")]
         Workers(super::OwnWorkers),
-        /// For `hold_dead`, a bit for each record, set if it is held. For `judge_dead`, see src/rpc/messages/tombstones.rs.
+        /// For `judge_dead`: see src/rpc/messages/tombstones.rs.
         #[prost(bytes, tag = "30")]
         HeldDead(::prost::bytes::Bytes),
         /// How many records were deleted.
@@ -770,8 +743,7 @@ pub struct RootsCompared {
     /// complete, so an equal root proves nothing.
     #[prost(uint32, repeated, tag = "2")]
     pub damaged: ::prost::alloc::vec::Vec<u32>,
-    /// Only for a question without roots: the keyspaces in which all trees of this node are complete and empty. Releases
-    /// below level 14 name none.
+    /// Only for a question without roots: the keyspaces in which all trees of this node are complete and empty.
     #[prost(uint32, repeated, tag = "3")]
     pub empty_keyspace_ids: ::prost::alloc::vec::Vec<u32>,
 }
@@ -800,13 +772,11 @@ pub struct Proofs {
     pub disk_full: bool,
     #[prost(message, optional, tag = "6")]
     pub finished: ::core::option::Option<crate::FinishedRequests>,
-    /// Not set by release 0.1.0.
     #[prost(message, optional, tag = "7")]
     pub gaps: ::core::option::Option<Gaps>,
     /// Whether the node has lost its disk, and does not vote on the next cluster map.
     #[prost(bool, tag = "8")]
     pub abstains: bool,
-    /// Not set by releases below level 4.
     #[prost(message, optional, tag = "9")]
     pub security: ::core::option::Option<crate::NodeSecurity>,
     /// The ids of the nodes to which this one has a working link.
@@ -815,7 +785,6 @@ pub struct Proofs {
     /// Where the node refuses reads of some keys, because their records are damaged or lost.
     #[prost(message, optional, tag = "11")]
     pub damaged: ::core::option::Option<Gaps>,
-    /// Not set by releases below level 14.
     #[prost(message, optional, tag = "12")]
     pub failed_reads: ::core::option::Option<crate::RecentFailures>,
     #[prost(message, optional, tag = "13")]
@@ -827,7 +796,7 @@ pub struct Proofs {
     /// Only the histories that lag.
     #[prost(message, repeated, tag = "16")]
     pub history_lags: ::prost::alloc::vec::Vec<HistoryLag>,
-    /// The ids of the members to which this node can't connect. Not set by releases below level 15.
+    /// The ids of the members to which this node can't connect.
     #[prost(uint64, repeated, tag = "17")]
     pub unreached: ::prost::alloc::vec::Vec<u64>,
     /// Set only if the node watches for dead nodes, and misses exactly one.
@@ -1033,7 +1002,7 @@ pub struct DiskReport {
     /// The disks of the nodes that have asked this one to become members.
     #[prost(message, repeated, tag = "5")]
     pub newcomers: ::prost::alloc::vec::Vec<NewcomerDisk>,
-    /// Whether the node refuses all values. Not set by releases below level 14.
+    /// Whether the node refuses all values.
     #[prost(bool, tag = "6")]
     pub full: bool,
 }
@@ -1170,7 +1139,6 @@ pub mod refusal {
 pub struct KeptHints {
     #[prost(message, repeated, tag = "1")]
     pub targets: ::prost::alloc::vec::Vec<KeptFor>,
-    /// From level 15 on.
     #[prost(message, optional, tag = "2")]
     pub report: ::core::option::Option<FallbackReport>,
 }
@@ -1215,10 +1183,10 @@ pub struct KeptFor {
     pub refusal: ::prost::alloc::string::String,
     #[prost(uint64, tag = "11")]
     pub only_copies: u64,
-    /// Whether the connection keeps breaking before one of these hints has arrived. Not set by releases below level 15.
+    /// Whether the connection keeps breaking before one of these hints has arrived.
     #[prost(bool, tag = "12")]
     pub stalled: bool,
-    /// The time of the last write that got no hint, in milliseconds since 1970. Not set by releases below level 15.
+    /// The time of the last write that got no hint, in milliseconds since 1970.
     #[prost(uint64, tag = "13")]
     pub refused_ms: u64,
 }
@@ -1242,12 +1210,15 @@ pub struct PullMapResponse {
     /// The name of the cluster. Empty if the answering node does not know it.
     #[prost(string, tag = "2")]
     pub cluster_name: ::prost::alloc::string::String,
-    /// The answering node. Empty without ask_completeness, and from releases below level 7.
+    /// The answering node. Empty without ask_completeness.
     #[prost(string, tag = "3")]
     pub node_id: ::prost::alloc::string::String,
     /// Why that node may lack data. Empty if it is complete.
     #[prost(string, tag = "4")]
     pub incomplete: ::prost::alloc::string::String,
+    /// The level of the answering node's release. Not set by releases below level 16.
+    #[prost(uint32, tag = "5")]
+    pub release_level: u32,
 }
 /// See src/ring/decree.rs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

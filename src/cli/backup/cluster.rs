@@ -4,7 +4,6 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quoral_client::Code;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +18,6 @@ use crate::cli::request::millis;
 use crate::feed::topology::owners_for_mark;
 use crate::proto;
 use crate::report::status::verdict;
-use crate::ring::release::{Feature, ReleaseLevel};
 use crate::ring::transition::quorum::Quorum;
 use crate::types::index::Index;
 use crate::types::limits::INDEXES_OF_KEYSPACE;
@@ -38,12 +36,6 @@ const NODES_MEET_WITHIN: Duration = Duration::from_secs(5);
 const GOOD_STATUS_FOR: Duration = Duration::from_secs(30);
 const BAD_STATUS_FOR: Duration = Duration::from_secs(1);
 pub const ASK_EVERY: Duration = Duration::from_millis(20);
-
-/// Why the cluster can't use a feature. `None` if it can.
-fn lack_of(status: &proto::StatusResponse, feature: Feature) -> Option<String> {
-    let lack = ReleaseLevel::of_wire(status.release_level).require(feature).err()?;
-    Some(format!("the cluster {}", lack.problem))
-}
 
 /// The time of a node that has compared its clock with another one, or has no other node. A node that has just started alone
 /// tells its own clock. If that is ahead, a backup would delete older ones too soon, and a restore would leave out live values.
@@ -125,8 +117,7 @@ impl Cluster {
                     |mut node| async move { node.identify(proto::IdentifyRequest {}).await },
                 )
                 .await?;
-            let lack = if status.routing_only { None } else { lack_of(&status, Feature::Feeds) };
-            if !ids.founding_id.is_empty() && lack.is_none() {
+            if !ids.founding_id.is_empty() {
                 let routed = client::routed(endpoints, timeout.max(IMPORT_WITHIN), &access)?;
                 routed.refresh().await?;
                 return Ok(Cluster {
@@ -141,10 +132,7 @@ impl Cluster {
                 });
             }
             if asked >= until {
-                let text = lack.unwrap_or_else(|| {
-                    "the cluster is still starting, or has nodes of an older release".into()
-                });
-                return Err(CliError::new(Exit::Unavailable, text));
+                return Err(CliError::new(Exit::Unavailable, "the cluster is still starting"));
             }
             sleep(ASK_EVERY).await;
         }
@@ -263,11 +251,7 @@ impl Cluster {
     }
 
     pub async fn indexes(&self, keyspace: &str) -> Result<Vec<Index>, CliError> {
-        let listed = match self.routed.keyspace(keyspace).index_definitions().await {
-            // A cluster with a node of an older release has no indexes.
-            Err(error) if error.code == Code::Unimplemented => Vec::new(),
-            answer => answer?,
-        };
+        let listed = self.routed.keyspace(keyspace).index_definitions().await?;
         let index = |of: proto::IndexDefinition| Index {
             name: of.name,
             field: of.field,
@@ -278,17 +262,11 @@ impl Cluster {
         Ok(listed.into_iter().filter_map(|info| info.index).map(index).collect())
     }
 
-    /// Fails if the cluster lacks a feature. `what` begins the error text, and names the data that needs it.
-    pub async fn require(&self, feature: Feature, what: &str) -> Result<(), CliError> {
-        self.check(|view| lack_of(view, feature).map(|lack| format!("{what}: {lack}"))).await
-    }
-
-    /// Fails if the cluster is too old for indexes, or if `name` keeps indexes beside which these can't be declared.
+    /// Fails if `name` keeps indexes beside which these can't be declared.
     pub async fn check_declarable(&self, name: &str, is_kept: bool, saved: &[Index]) -> Result<(), CliError> {
         if saved.is_empty() {
             return Ok(());
         }
-        self.require(Feature::Indexes, &format!("the backup of {name:?} has indexes")).await?;
         let mut own = if is_kept { self.indexes(name).await? } else { Vec::new() };
         own.retain(|index| !saved.contains(index));
         let is_too_many = own.len() + saved.len() > INDEXES_OF_KEYSPACE;

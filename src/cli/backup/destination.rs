@@ -202,16 +202,7 @@ impl Destination {
     /// The drop of a closed `default` puts an empty one in its place, which is closed too.
     async fn empty(&self, cluster: &Cluster) -> Result<(), CliError> {
         cluster.update(&self.closed_for(&format!("{}{EMPTYING}", self.restoring))).await?;
-        match cluster.drop_keyspace(&self.name).await {
-            Err(error) if error.exit == Exit::Usage => {
-                let was_closed_for = self.existing.as_ref().map_or("", |info| &info.restoring);
-                cluster.update(&self.closed_for(was_closed_for)).await?;
-                Err(CliError::error(format!(
-                    "nothing is changed: the node refuses to empty `default`, as older releases do ({error})"
-                )))
-            }
-            other => other,
-        }
+        cluster.drop_keyspace(&self.name).await
     }
 
     pub async fn close(&self, cluster: &Cluster, source: &Source) -> Result<(), CliError> {

@@ -65,10 +65,6 @@ impl Source {
         self.files.iter().chain(self.cut.iter().flat_map(|cut| &cut.files))
     }
 
-    pub fn has_collection(&self) -> bool {
-        self.all_files().any(|file| file.has_collection)
-    }
-
     /// Shows `visit` the event that each key gets, if that has a value at the time `now`.
     pub async fn replay(
         &self,

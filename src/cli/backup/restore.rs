@@ -29,7 +29,6 @@ use crate::cli::progress::thousands;
 use crate::cli::request::millis;
 use crate::proto::KeyspaceInfo;
 use crate::ring::layout::DEFAULT_KEYSPACE;
-use crate::ring::release::Feature;
 use crate::text::date::check_past;
 use crate::types::policy::check_long_name;
 use crate::types::time::WallMs;
@@ -219,14 +218,12 @@ impl Restore<'_> {
         self.warn_of_lacks(&selection);
         let is_other_cluster = selection.cluster.as_ref() != Some(&cluster.id);
         if self.with_users {
-            let saved = selection.users.as_ref().ok_or_else(|| {
-                store.error(
-                    &manifest.path(),
-                    "has no users, because it was made without a login with the right `admin`. Leave --users out, \
-                     or choose a backup that has them with --at",
-                )
-            })?;
-            users::check(cluster, saved).await?;
+            if selection.users.is_none() {
+                let problem = "has no users, because it was made without a login with the right `admin`. Leave \
+                               --users out, or choose a backup that has them with --at";
+                return Err(store.error(&manifest.path(), problem).into());
+            }
+            users::check(cluster).await?;
         }
         let saved: Vec<Saved> = selection.keyspaces.values().map(|(_, saved)| saved.clone()).collect();
         self.check_options(&saved)?;
@@ -446,22 +443,6 @@ impl Restore<'_> {
             let cut = cuts.remove(&destination.saved.name);
             let source =
                 Source::verify(self.store, &destination.saved, cut).await.map_err(suggest_earlier)?;
-            if destination.saved.has_table_or_long_name() {
-                // An older node would create a table without its schema.
-                let what =
-                    format!("the backup of {:?} has a DynamoDB table or a long name", destination.saved.name);
-                self.cluster.require(Feature::Tables, &what).await?;
-            }
-            if destination.saved.has_extended_table() {
-                let what = format!("the backup of {:?} has a DynamoDB table", destination.saved.name);
-                self.cluster.require(Feature::ExtendedTables, &what).await?;
-            }
-            if source.has_collection() {
-                let name = &destination.saved.name;
-                self.cluster
-                    .require(Feature::Redis, &format!("the backup of {name:?} has a hash, list or set"))
-                    .await?;
-            }
             if let Err(error) = destination.check_usable(self.cluster, &source).await {
                 destination.give_back(self.cluster).await?;
                 let has_nothing_to_fill = destination.state == State::Default

@@ -271,7 +271,6 @@ impl Round<'_> {
         };
         let mut failure = None;
         let (split, missing) = self.save_all(&base, &mut manifest, &mut failure).await?;
-        manifest.format = manifest.needed_format();
         if manifest.keyspaces.is_empty() {
             return Err(match failure {
                 Some(failure) => failure.into(),
@@ -279,7 +278,7 @@ impl Round<'_> {
                 None => RoundError::Closed,
             });
         }
-        // The hold does not bind older releases, and `prune --stopped`.
+        // The hold does not bind `prune --stopped`.
         for (chain, tip) in manifest.keyspaces.iter().flat_map(Saved::chains) {
             if tip.segment.is_some() && !Chain::list(store, chain).await?.seems_whole(tip) {
                 return Err(store.error(&chain.path(), "has lost a file while the backup was made").into());

@@ -12,7 +12,6 @@ use crate::cli::request::who_am_i;
 use crate::cli::user::users;
 use crate::proto;
 use crate::ring::layout::DEFAULT_KEYSPACE;
-use crate::ring::release::Feature;
 use crate::wire::failure::code_name;
 
 /// Returns `None` if the caller may not list the users.
@@ -44,14 +43,8 @@ pub async fn save(cluster: &Cluster, tells_why: bool) -> Result<Option<Vec<Saved
 }
 
 /// Fails if the users can't be restored. A restore calls this before it changes anything.
-pub async fn check(cluster: &Cluster, saved: &[SavedUser]) -> Result<(), CliError> {
-    users(&cluster.client, "").await?;
-    match saved.iter().find(|user| user.rights.iter().any(|of| of.right == "scripts")) {
-        Some(user) => {
-            cluster.require(Feature::Scripts, &format!("user {:?} has the right `scripts`", user.name)).await
-        }
-        None => Ok(()),
-    }
+pub async fn check(cluster: &Cluster) -> Result<(), CliError> {
+    users(&cluster.client, "").await.map(drop)
 }
 
 /// Names the rights that the drop of a restored keyspace has taken away.

@@ -301,9 +301,6 @@ impl<'a> CatchUp<'a> {
         let answer = loop {
             match self.cluster.routed.call(Op::Read, |attempt| send(attempt, request)).await {
                 Ok(answer) => break answer,
-                Err(error) if error.code == Code::Unimplemented => {
-                    return Err(Split::Failed("the cluster has nodes of an older release".into()));
-                }
                 Err(error) if is_passing(error.code) && Instant::now() < until => sleep(REST).await,
                 Err(error) => return Err(Split::Failed(error.to_string())),
             }

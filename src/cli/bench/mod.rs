@@ -151,9 +151,6 @@ pub struct BenchArgs {
     /// command. Puts without ids cost the nodes less.
     #[arg(long)]
     unnamed: bool,
-    /// Puts have request ids unless --unnamed is given. Scripts can say so.
-    #[arg(long, hide = true, conflicts_with = "unnamed")]
-    named: bool,
     /// Write a chart of the latencies to this SVG file.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
@@ -293,7 +290,7 @@ impl BenchArgs {
 }
 
 /// The builds that the nodes run, each one once. A build that can't be found out is "unknown", because a measurement must also
-/// work with an older release, with a node that is down, and without the right `monitor`.
+/// work with a node that is down, and without the right `monitor`.
 async fn builds(client: &Client) -> BTreeSet<String> {
     let ask = |mut cluster: Cluster| async move { cluster.status(proto::StatusRequest {}).await };
     let nodes = client.call_cluster(Op::Read, ask).await.unwrap_or_default().nodes;

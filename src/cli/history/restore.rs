@@ -207,8 +207,7 @@ impl RestoreArgs {
         let send = |mut restores: Restores, request| async move { restores.begin_restore(request).await };
         // A repeat joins the restore that the first request has begun. If that has ended already, the repeat finds its keyspaces in use.
         let begun = patient.client()?.call_with(Op::NamedWrite, request, send).await.map_err(not_found)?;
-        // A node of an older release states no bound.
-        let within_ms = Some(begun.exact_within_ms).filter(|ms| *ms > 0);
+        let within_ms = begun.exact_within_ms;
         let begun = begun.restore.unwrap_or_default();
         let client = global.client()?;
         wait_for(&client, &begun).await?;
@@ -221,8 +220,8 @@ impl RestoreArgs {
             for RestoredKeyspace { source, target } in &begun.keyspaces {
                 output::note(format!("{target} has what {source} had at {}", WallMs(begun.at_ms).utc()));
             }
-            if let (Some(_), Some(ms)) = (self.at, within_ms) {
-                output::note(format!("that time is exact within {ms} ms"));
+            if self.at.is_some() {
+                output::note(format!("that time is exact within {within_ms} ms"));
             }
         }
         output::note(format!(

@@ -3,9 +3,8 @@
 use clap::Args;
 
 use crate::cli::global::whole;
-use crate::cli::output::{CliError, note};
+use crate::cli::output::note;
 use crate::proto::KeyspaceInfo;
-use crate::types::error::Applied;
 use crate::types::limits::HISTORY_SHARDS_MAX;
 
 #[derive(Debug, Args)]
@@ -19,23 +18,11 @@ pub struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    /// Looks at the answer of a node. An older one ignores these options, and carries out the rest of the request.
-    pub fn check(&self, keyspace: &KeyspaceInfo, state: &str) -> Result<(), CliError> {
-        let name = &keyspace.name;
-        match &keyspace.history {
-            None if self.history => {
-                let error = CliError::error(format!(
-                    "keyspace {name:?} {state} without a history, because the node runs a release that has none. Upgrade all \
-                     nodes, and then run `quoral keyspace update {name} --history`"
-                ));
-                return Err(CliError { code: "UNIMPLEMENTED", applied: Applied::Maybe, ..error });
-            }
-            Some(history) if self.history && history.state == "enabling" => {
-                note("the nodes switch the history on now; `quoral history list` shows when it is open");
-            }
-            None | Some(_) => {}
+    /// Tells the user if the answer of a node shows that the history is not open yet.
+    pub fn note_enabling(&self, keyspace: &KeyspaceInfo) {
+        if self.history && keyspace.history.as_ref().is_some_and(|history| history.state == "enabling") {
+            note("the nodes switch the history on now; `quoral history list` shows when it is open");
         }
-        Ok(())
     }
 }
 

@@ -57,8 +57,7 @@ fn positions(found: &FoundLog, shards: Vec<Shard>, all: Vec<LogPosition>) -> pro
         history: Some(info(&found.map.modes.histories, found.id, &found.log)),
         positions: shards.into_iter().zip(all).map(|(shard, at)| position(found, shard, at)).collect(),
         clock_steps: found.map.modes.histories.clock_steps.iter().copied().map(clock_step).collect(),
-        // A backup that has this claims a bound, which dates without doubts can't keep.
-        max_skew_ms: if found.map.level.brings().doubted_dates { millis(found.clock_skew) } else { 0 },
+        max_skew_ms: millis(found.clock_skew),
     }
 }
 

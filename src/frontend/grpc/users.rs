@@ -103,7 +103,6 @@ fn status_of(error: UserError) -> Status {
         UserError::UnknownUser(_) | UserError::UnknownToken(_) | UserError::UnknownKeyspace(_) => {
             Code::NotFound
         }
-        UserError::OldNodes(_) => Code::FailedPrecondition,
         UserError::Invalid(_) => Code::InvalidArgument,
     };
     convert::refusal(code, error.to_string())

@@ -17,13 +17,11 @@ use crate::frontend::admission::CallAdmission;
 use crate::lua;
 use crate::net::keyed_lock::KeyedLock;
 use crate::redis::reply::{Protocol, Reply};
-use crate::ring::release::Feature;
 use crate::security::login::Caller;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
 use crate::types::key::Key;
 use crate::types::limits::{
     LARGE_TRANSACTION_KEY_BYTES, LARGE_TRANSACTION_KEYS, PARTITION_KEY_BYTES, TIMEOUT_DEFAULT,
-    TRANSACTION_KEYS,
 };
 use crate::types::policy::Conflicts;
 use crate::types::time::{WallMs, WallRange};
@@ -166,25 +164,13 @@ impl Scope {
         }
     }
 
-    /// Refuses an atomic program with this many different keys, if the cluster can't run it.
+    /// Refuses an atomic program with too many different keys.
     pub fn check_key_count(&self, count: usize) -> Result<(), Reply> {
-        let level = self.server.node.guard().map().level;
-        if count > 1
-            && let Err(Invalid { problem, .. }) = level.require(Feature::Transactions)
-        {
-            return Err(Reply::error(format!(
-                "CROSSSLOT Several keys change atomically in a transaction. The cluster {problem}"
-            )));
-        }
-        let too_many =
-            |limit| format!("the transaction has {count} different keys, and the limit is {limit}");
-        if count > TRANSACTION_KEYS
-            && let Err(Invalid { problem, .. }) = level.require(Feature::LargeTransactions)
-        {
-            return Err(too_large(&format!("{}. The cluster {problem}", too_many(TRANSACTION_KEYS))));
-        }
         if count > LARGE_TRANSACTION_KEYS {
-            return Err(too_large(&too_many(LARGE_TRANSACTION_KEYS)));
+            let limit = LARGE_TRANSACTION_KEYS;
+            return Err(too_large(&format!(
+                "the transaction has {count} different keys, and the limit is {limit}"
+            )));
         }
         Ok(())
     }

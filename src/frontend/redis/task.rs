@@ -63,7 +63,7 @@ impl Task {
     pub fn of_command(scope: &Scope, spec: &'static Spec, args: Vec<Bytes>) -> Result<Task, Reply> {
         spec.check_arity(args.len())?;
         spec.check_keys(&args)?;
-        // These have a task of their own on one key, because coordinators of older releases lack the commands.
+        // Without a transaction, these have a task of their own.
         if matches!(spec.name, "rename" | "renamenx")
             && (scope.server.loose_transactions || args[1] == args[2])
         {
@@ -356,10 +356,6 @@ async fn run_program(
     }
     let program = Arc::new(program);
     let reply = scope.run(key.as_ref(), program.clone()).await?;
-    if matches!(&reply, ProgramReply::Encoded(reply) if reply == "-ERR unknown command\r\n") {
-        let problem = "the node that coordinates this key runs an older release, which lacks the command";
-        return Ok(Reply::error(format!("ERR {problem}; nothing was changed")).to_bytes(scope.protocol));
-    }
     if reply != ProgramReply::MustSplit || program.steps.len() == 1 {
         return encoded(reply);
     }

@@ -79,7 +79,7 @@ impl OwnTrees {
         self.enter(from, map, *tree, *salt)?;
         let mut differ = Vec::with_capacity(nodes.len());
         for (node, theirs) in nodes {
-            let Some(mine) = self.children(*tree, *node, *salt).map_err(storage_error)? else {
+            let Some(mine) = self.children(*tree, *node, *salt) else {
                 return Err(PeerRefusal::new(Reason::NotServing, "a part of the tree is being rebuilt"));
             };
             differ.push(differing(*node, &mine, theirs));
@@ -104,7 +104,7 @@ impl OwnTrees {
         }
         let now = || self.clock.mono();
         let compared =
-            self.with_records(false, |records| exchange::compare_lists(records, *tree, *salt, lists, &now));
+            self.with_records(|records| exchange::compare_lists(records, *tree, *salt, lists, &now));
         compared.map_err(storage_error)
     }
 
@@ -135,7 +135,7 @@ impl OwnTrees {
             };
             let found = match span {
                 Some(span) => self.with_records_in(span, search),
-                None => self.with_records(true, search),
+                None => self.with_records(search),
             };
             found.map_err(storage_error)?;
             for key in keys {

@@ -189,17 +189,11 @@ impl Talk<'_> {
         Settling::at(self.parts.trees.clock.wall(), self.parts.max_skew_ms(), awaited)
     }
 
-    fn has_leaf_ranges(&self) -> bool {
-        self.parts.trees.committer.with_copies(|copies| copies.map().level.brings().leaf_ranges)
-    }
-
     /// Whether several sections of a tree may be exchanged at once.
     fn may_divide(&self) -> bool {
         // A node that copies partitions already works on several trees at once. A configured `repair.rate_bytes` asks for a slow repair.
-        // Below format level 14, large leaves are compared from a cache, which has room for only two of them.
         matches!(self.purpose, Purpose::Schedule | Purpose::Asked(_))
             && self.parts.rate.get() == REPAIR_RATE_DEFAULT
-            && self.has_leaf_ranges()
     }
 
     async fn run_sections(&self, tree: TreeId, conflicts: Conflicts, items: u64) -> Result<LeftOut, Broken> {
@@ -232,10 +226,7 @@ impl Talk<'_> {
             let answered = match effects.pop().expect("an exchange asks for something until it has ended") {
                 Effect::Compare(nodes) => self.compare(tree, nodes).await.map(Event::Differ),
                 Effect::List(nodes) => self.list(tree, conflicts, nodes, &mut left).await,
-                Effect::Finish { whole, .. } => {
-                    left.is_partial = !whole;
-                    return failure.map_or(Ok(left), Err);
-                }
+                Effect::Finish { .. } => return failure.map_or(Ok(left), Err),
             };
             event = answered.unwrap_or_else(|broken| {
                 failure = Some(broken);
@@ -250,12 +241,10 @@ impl Talk<'_> {
         let trees = self.parts.trees.clone();
         let salt = self.salt;
         let sums = self.parts.mode.run_apart(move || {
-            let sums = |node: TreeNode| Ok(trees.children(tree, node, salt)?.map(|sums| (node, sums)));
-            nodes.into_iter().map(sums).collect::<Result<Option<Vec<_>>, _>>()
+            let sums = |node: TreeNode| Some((node, trees.children(tree, node, salt)?));
+            nodes.into_iter().map(sums).collect::<Option<Vec<_>>>()
         });
-        let sums = sums.await.ok_or(Broken::NotReady)?;
-        let nodes = sums.map_err(|error: crate::storage::StorageError| Broken::Storage(error.to_string()))?;
-        let nodes = nodes.ok_or(Broken::NotReady)?;
+        let nodes = sums.await.flatten().ok_or(Broken::NotReady)?;
         let differ = self.ask(CompareNodes { tree, salt, nodes }).await?;
         Ok(differ.into_iter().flatten().collect())
     }
@@ -268,7 +257,7 @@ impl Talk<'_> {
         left: &mut LeftOut,
     ) -> Result<Event, Broken> {
         self.enter(tree)?;
-        let divisible = nodes.first().copied().filter(|first| first.is_leaf() && self.has_leaf_ranges());
+        let divisible = nodes.first().copied().filter(|first| first.is_leaf());
         let lists = self.own_lists(tree, nodes).await?;
         let mut answer = Vec::new();
         if !lists.is_empty() {
@@ -355,7 +344,7 @@ impl Talk<'_> {
         let trees = self.parts.trees.clone();
         let lists = self.parts.mode.run_apart(move || {
             let now = || trees.clock.mono();
-            trees.with_records(false, |records| own_lists(records, tree, &nodes, &now))
+            trees.with_records(|records| own_lists(records, tree, &nodes, &now))
         });
         let lists = lists.await.ok_or(Broken::NotReady)?;
         lists.map_err(|error| Broken::Storage(error.to_string()))

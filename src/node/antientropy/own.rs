@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::antientropy::engaged::Engaged;
-use crate::antientropy::exchange::{children_of, kept_children};
 use crate::antientropy::forest::Forest;
-use crate::antientropy::records::{Leaves, Records, Remembered, StoredRecords, Within};
+use crate::antientropy::records::{Records, StoredRecords, Within};
 use crate::antientropy::tree::{Salt, Sum, TreeNode};
 use crate::node::host::env::Clock;
 use crate::node::store::Committer;
 use crate::replica::refill::Refill;
 use crate::ring::layout::ClusterMap;
-use crate::storage::StorageError;
 use crate::storage::span::Span;
 use crate::types::ids::{KeyspaceId, NodeId, TreeId};
 
@@ -27,13 +25,12 @@ pub struct OwnTrees {
     pub committer: Committer,
     refill: Arc<Refill>,
     engaged: Arc<Engaged>,
-    leaves: Arc<Leaves>,
 }
 
 impl OwnTrees {
     /// The trees of this node.
     pub fn new(me: NodeId, clock: Arc<dyn Clock>, committer: Committer, refill: Arc<Refill>) -> OwnTrees {
-        OwnTrees { me, clock, committer, refill, engaged: Arc::default(), leaves: Arc::default() }
+        OwnTrees { me, clock, committer, refill, engaged: Arc::default() }
     }
 
     /// The sum and the number of records of a tree. `None` if the tree can't be compared now, because a part of it
@@ -69,17 +66,10 @@ impl OwnTrees {
         self.engaged.leave(asker);
     }
 
-    /// Calls `with` with the records of the trees. See [`Remembered`] for `old_will_do`.
-    pub fn with_records<T>(&self, old_will_do: bool, with: impl FnOnce(&dyn Records) -> T) -> T {
+    /// Calls `with` with the records of the trees.
+    pub fn with_records<T>(&self, with: impl FnOnce(&dyn Records) -> T) -> T {
         let summary_of = |key: &[u8], value: &[u8]| self.committer.summary_of(key, value);
-        let sum = |tree, node| self.committer.with_forest(|forest| forest.sum(tree, node));
-        with(&Remembered {
-            stored: StoredRecords { storage: self.committer.storage(), summary_of: &summary_of },
-            leaves: &self.leaves,
-            sum: &sum,
-            now: self.clock.mono(),
-            old_will_do,
-        })
+        with(&StoredRecords { storage: self.committer.storage(), summary_of: &summary_of })
     }
 
     /// Calls `with` with the stored records in a range of keys.
@@ -92,15 +82,10 @@ impl OwnTrees {
     }
 
     /// The short sums of the children of a node; `None` while a part of the tree is being rebuilt.
-    pub fn children(
-        &self,
-        tree: TreeId,
-        node: TreeNode,
-        salt: Salt,
-    ) -> Result<Option<Vec<u64>>, StorageError> {
+    pub fn children(&self, tree: TreeId, node: TreeNode, salt: Salt) -> Option<Vec<u64>> {
         // Each leaf with a debt would differ, and all its records would be listed.
         self.committer.pay_debts_of([tree]);
-        let kept = |tree, node| self.committer.with_forest(|forest| kept_children(forest)(tree, node));
-        self.with_records(false, |records| children_of(&kept, records, tree, node, salt))
+        let sums = self.committer.with_forest(|forest| forest.children(tree, node))?;
+        Some(sums.into_iter().map(|sum| sum.short(salt)).collect())
     }
 }

@@ -158,7 +158,7 @@ impl Refiller {
         let shares_a_tree = |peer: &NodeId| !shared_trees(map, me, *peer, Selection::default()).is_empty();
         let members = map.layout.members.iter().map(|member| member.id);
         let peers = members.filter(|peer| *peer != me && !awaited.contains(peer)).filter(shares_a_tree);
-        let waits = peers.map(async |peer| await_puts(&self.links, map, peer).await.then_some(peer));
+        let waits = peers.map(async |peer| await_puts(&self.links, peer).await.then_some(peer));
         for peer in join_all(waits).await.into_iter().flatten() {
             awaited.insert(peer);
             // The puts of this peer may have reached other peers only after they were compared.

@@ -367,7 +367,7 @@ impl Repairs {
             Ok(left_out) => {
                 let is_sound = !group.damaged.contains(&tree.tree);
                 // Records that are too new were left out, but they do not matter for the proof.
-                group.exchanged.extend((is_sound && !left_out.is_partial).then_some(tree));
+                group.exchanged.extend(is_sound.then_some(tree));
                 let is_whole = left_out.is_whole() && is_sound;
                 talk.progress.send_modify(|p| p.left_out(talk.peer, &left_out, is_whole));
                 Self::count(talk, group, tree);

@@ -81,8 +81,7 @@ impl LastBackups {
     pub async fn exchange(&self) {
         let map = self.maps.current();
         let own = self.marks.lock().clone();
-        let others =
-            map.layout.members.iter().filter(|member| member.id != self.maps.me && map.level.brings().feed);
+        let others = map.layout.members.iter().filter(|member| member.id != self.maps.me);
         let asked: Vec<_> =
             others.map(|member| self.links.ask(member.id, own.clone(), ANSWER_WITHIN)).collect();
         for answer in asked {

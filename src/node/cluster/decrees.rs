@@ -272,9 +272,8 @@ impl Maps {
         for _ in 0..ATTEMPTS {
             let current = self.current();
             let next = match (edit, observed) {
-                (ClusterEdit::Abort, _) => self.with_former(&current).edited(edit, if_version),
+                (ClusterEdit::Abort, _) | (_, None) => current.edited(edit, if_version),
                 (_, Some(seen)) => current.with_growth(&seen.working, &seen.disks).edited(edit, if_version),
-                _ => current.edited(edit, if_version),
             };
             let Some(next) = next.map_err(EditFailure::Refused)? else { return Ok(current) };
             match self.propose(links, &current, next).await.map_err(EditFailure::Failed)? {

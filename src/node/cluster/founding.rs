@@ -29,7 +29,7 @@ impl Maps {
         if earlier.filter(|node| links.up(*node).is_some()).count() >= VOTERS_MAX {
             return;
         }
-        // If this node has lost a disk, the cluster is not new, and its operator may still want to go back.
+        // If this node has lost a disk, the cluster is not new, so its level rises by the usual rules.
         let new_at = match self.refill.is_filling() {
             true => None,
             false => Some(founding_level(&member_levels(self.me, links, first))),

@@ -203,19 +203,12 @@ impl Maps {
         self.history.lock().since(version)
     }
 
-    /// A map with the weights and zones that an abort restores, as far as this node knows them.
-    pub(crate) fn with_former(&self, map: &ClusterMap) -> ClusterMap {
-        self.history.lock().with_former(map)
-    }
-
     /// Must be called before a map of this level is stored. Releases that can't read it then refuse the data directory.
     pub(crate) async fn make_room(&self, level: ReleaseLevel) -> Result<(), Cause> {
         if level <= self.current().level {
             return Ok(());
         }
-        self.env.raise_level(level).await.map_err(|error| Cause::Storage(error.to_string()))?;
-        self.committer.allow_table_format(level);
-        Ok(())
+        self.env.raise_level(level).await.map_err(|error| Cause::Storage(error.to_string()))
     }
 
     /// Whether this node proposes the maps that no operator asks for: it is the first voter that can be reached. If the

@@ -3,7 +3,7 @@
 //! Reads and writes of clients, pages of scans, and the purge of tombstones depend on quorums. They are
 //! refused if the two nodes know different owners of the partition. Otherwise they might count different
 //! replicas, and then two quorums need not have a node in common. Each such peer request says on which version of the
-//! owners it is based. (A node of an older release only says the version of its layout.)
+//! owners it is based.
 //!
 //! Anti-entropy is refused too if the two nodes know different owners of the partition. Suppose that a node was no
 //! owner for a while. It was not asked when tombstones were purged, so its copy could bring back the records that

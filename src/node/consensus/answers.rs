@@ -92,7 +92,7 @@ impl Consensus {
         let keyspace = route.keyspace.id;
         let hash = KeyHash::of(&schema::record_key(route.partition, keyspace, key));
         let own = self.acceptor.annexes.lock().find(hash, topic);
-        if own.is_some() || !route.map.level.brings().annexes {
+        if own.is_some() {
             return Ok(own);
         }
         let left = Duration::from_micros(deadline.micros_since(self.acceptor.clock.mono()));

@@ -140,9 +140,7 @@ impl Driver for RunningKey {
 
     fn new(consensus: &Arc<Consensus>, order: KeyOrder, address: Address<KeyOrder>, _: Mono) -> RunningKey {
         let KeyOrder { claim, route, key, head_start } = order;
-        let machine = Proposer::new(head_start)
-            .with_interpreter(lua::INTERPRETER)
-            .for_older_releases(!route.map.level.brings().annexes);
+        let machine = Proposer::new(head_start).with_interpreter(lua::INTERPRETER);
         RunningKey {
             consensus: consensus.clone(),
             claim,
@@ -339,7 +337,7 @@ impl RunningKey {
                 || (wall.earliest == wall.latest
                     && lookout.vouches_for(acceptor.clock.wall_range(), acceptor.clock.mono(), stamp))
         };
-        let is_in_doubt = open_log.is_some() && self.route.map.level.brings().doubted_dates && !is_sure();
+        let is_in_doubt = open_log.is_some() && !is_sure();
         let low_water = acceptor.voter.promises.lock().low_water();
         Plan {
             ballot,
@@ -375,7 +373,7 @@ impl RunningKey {
             nodes: Mutex::new(self.route.homes.iter().copied().filter(|node| node != me).collect()),
             is_decided: AtomicBool::new(false),
         }));
-        let annex = (!annex.is_empty() && self.route.map.level.brings().annexes).then(|| Arc::new(annex));
+        let annex = (!annex.is_empty()).then(|| Arc::new(annex));
         self.begin_poll(poll);
         move |terms| Motion::Accept(version.clone(), record.clone(), annex.clone(), terms)
     }
@@ -384,8 +382,7 @@ impl RunningKey {
     fn version_to_name(&self) -> Option<Arc<CasVersion>> {
         let Consensus { acceptor, links, .. } = &*self.consensus;
         let is_distant = !links.distances().farthest(&self.route.homes).is_zero();
-        let may_name = is_distant && self.route.map.level.brings().named_versions;
-        may_name.then(|| acceptor.cached_version(&self.key.storage_key))?
+        is_distant.then(|| acceptor.cached_version(&self.key.storage_key))?
     }
 
     fn carry_out(&mut self, effect: Effect) {

@@ -27,10 +27,6 @@ impl Knowledge for OwnKnowledge<'_> {
         self.consensus.links.is_silent(node)
     }
 
-    fn peers_take_guests(&self) -> bool {
-        self.route.map.level.brings().guests
-    }
-
     fn is_key_quiet(&self) -> bool {
         self.consensus.acceptor.is_quiet(self.storage_key)
     }

@@ -152,9 +152,7 @@ impl Consensus {
         let count = route.homes.iter().filter(|node| may_vote(node)).count();
         let voters = quick::Voters { count, include_coordinator: may_vote(&self.me) };
         let crosses_regions = || !self.links.distances().farthest(&route.homes).is_zero();
-        route.map.level.brings().quick_votes
-            && quick::is_safe(owners)
-            && quick::is_quicker(voters, crosses_regions)
+        quick::is_safe(owners) && quick::is_quicker(voters, crosses_regions)
     }
 
     /// The first attempt of a write without a client's id, which this node repeats until `deadline` at most.

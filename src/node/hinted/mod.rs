@@ -183,8 +183,7 @@ impl Hints {
         let WallRange { believed: now, latest, .. } = self.clock.wall_range();
         let decoded = codec::decode_record(record);
         let is_only_copy = stands_in.is_some();
-        let is_ageless = is_only_copy && self.map.borrow().level.brings().ageless_hints;
-        let written = match is_ageless && !canary::is_on(Canary::OnlyCopiesAge) {
+        let written = match is_only_copy && !canary::is_on(Canary::OnlyCopiesAge) {
             true => AGELESS,
             false => decoded.as_ref().map_or(now, |record| record.stamp().wall().min(latest)),
         };

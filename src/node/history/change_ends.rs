@@ -21,9 +21,6 @@ const SEARCHES_WITHIN: Duration = Duration::from_secs(30);
 impl History {
     /// The ends for the map that drops the `oldest` volume of `map`.
     pub(super) async fn ends_before_drop(&self, map: &ClusterMap, oldest: VolumeNumber) -> DroppedEnds {
-        if !map.level.brings().dropped_ends {
-            return DroppedEnds::default();
-        }
         let histories = &map.modes.histories;
         let mut found = DroppedEnds { before: oldest.next(), ..DroppedEnds::default() };
         let [start, end] = [oldest, oldest.next()].map(PageId::first_of).map(LogPosition::start_of);

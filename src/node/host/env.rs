@@ -225,11 +225,6 @@ impl Env {
         Env { mark: Some(mark), ..self }
     }
 
-    /// The least level of a release that can read the data directory.
-    pub fn directory_level(&self) -> ReleaseLevel {
-        self.mark.as_ref().map(LevelMark::level).unwrap_or_default()
-    }
-
     /// Must be called before something is stored that only releases of this level can read. Then older releases refuse
     /// the data directory.
     pub async fn raise_level(&self, level: ReleaseLevel) -> Result<(), DataDirError> {

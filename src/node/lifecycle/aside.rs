@@ -51,18 +51,15 @@ pub async fn ask(config: &Config, env: &Env, cluster: ClusterId) -> Result<(), O
     let mut asked = BTreeSet::new();
     let mut newest: Option<ClusterMap> = None;
     let mut answers = BTreeMap::new();
-    let mut older = None;
     while !next.is_empty() {
         asked.extend(next.clone());
         let mut calls = JoinSet::new();
         for address in next {
             let channel = link::channel(env.network.clone(), &address).ok();
-            calls
-                .spawn(async move { Some((address, ask_completeness(channel?, ANSWER_WITHIN).await.ok()?)) });
+            calls.spawn(async move { ask_completeness(channel?, ANSWER_WITHIN).await.ok() });
         }
-        for (address, (map, answer)) in results_of(calls).await.into_iter().flatten() {
+        for (map, answer) in results_of(calls).await.into_iter().flatten() {
             if map.cluster == cluster {
-                older = older.or(answer.is_none().then_some(address));
                 answers.extend(answer.map(|(node, answer)| (node, (map.founding(), answer))));
                 newest = newest.filter(|known| known.version >= map.version).or(Some(map));
             }
@@ -74,17 +71,14 @@ pub async fn ask(config: &Config, env: &Env, cluster: ClusterId) -> Result<(), O
         return Err(Obstacle::Alone);
     }
     // A node without data knows only the map of its bootstrap list, which says nothing about today's members.
-    let is_known = older.is_some() || answers.values().any(|(_, answer)| answer.is_ok());
+    let is_known = answers.values().any(|(_, answer)| answer.is_ok());
     let Some(map) = newest.filter(|map| is_known || !map.origin().is_first_map) else {
         let silent = asked.iter().map(|address| format!("no node of this cluster serves at {address}"));
         return Err(Obstacle::Incomplete(silent.collect()));
     };
     answers.retain(|_, (founding, _)| !map.origin().is_foreign(*founding));
     let answers = answers.into_iter().map(|(node, (_, answer))| (node, answer)).collect();
-    match (judge(&map, config.node.id, &answers), older) {
-        (Err(Obstacle::Incomplete(_)), Some(address)) => Err(Obstacle::OlderRelease(address)),
-        (verdict, _) => verdict,
-    }
+    judge(&map, config.node.id, &answers)
 }
 
 /// Waits until the closed storage may be set aside, and does it. Fails if waiting can't help.

@@ -7,6 +7,7 @@ use crate::node::host::files::TooFew;
 use crate::node::host::tasks::Ended;
 use crate::replica::stored::LoadError;
 use crate::ring::aside::Obstacle;
+use crate::ring::release::ReleaseLevel;
 use crate::storage::StorageError;
 use crate::types::error::{Cause, Invalid};
 use crate::types::ids::{Incarnation, NodeId};
@@ -71,6 +72,11 @@ pub enum StartError {
          see \"A cluster was founded twice\" in docs/trouble.md"
     )]
     FoundedTwice { by: NodeId },
+    #[error(
+        "the cluster has format level {level}, which is too low for a rolling upgrade, and {older} runs an older \
+         release. Start this node with that release, or upgrade all nodes by a full stop: see docs/upgrading.md"
+    )]
+    OldCluster { level: ReleaseLevel, older: String },
     #[error("node.id: another live process at {address} has this node id; this one stops")]
     Duplicate { address: SocketAddr },
     #[error("the storage failed: {0}")]

@@ -35,6 +35,7 @@ pub mod members;
 pub mod newcomer;
 pub mod node;
 mod note;
+pub mod old_cluster;
 pub mod own_address;
 mod parts;
 pub mod readiness;
@@ -166,6 +167,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     let node = config.node.id;
     let mut dir = DataDir::open(path, made, node, || DiskId(env.random()), env.clock.wall())?;
     env = env.with_mark(dir.level_mark());
+    old_cluster::mark_before_opening(&dir)?;
     let storage = Arc::new(sound_storage(&dir, &config, &env).await?);
     env.engine = disk::engine_in(&dir.storage_path());
     let or_restart = |error| or_restart(error, &*storage);
@@ -190,6 +192,7 @@ async fn prepare(file: Config, first_env: &Env) -> Result<Prepared, StartError> 
     security::check_exposure(&config, &map)?;
     rejoin::check_name(&file, &dir, &map)?;
     check_cluster(&config, &*storage, &map, made).map_err(or_restart)?;
+    old_cluster::mark_at_start(&dir, &*storage, &map).map_err(or_restart)?;
     match local_loss::mend(&*storage, &map, env.clock.wall()) {
         Ok(0) => {}
         Ok(ranges) => tracing::warn!(ranges, "damaged keys that are no records were dropped or are rebuilt"),

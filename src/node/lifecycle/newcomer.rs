@@ -230,13 +230,14 @@ fn problem_of(error: &CallError) -> String {
     }
 }
 
-/// If this release can't read the map of the cluster, says why.
+/// If this release does not fit the level of the cluster, says why.
 fn too_old(error: &CallError) -> Option<String> {
     match error {
         CallError::Failed(status) => {
             (status.code() == tonic::Code::FailedPrecondition).then(|| status.message().to_owned())
         }
         CallError::BadMap(bad @ (BadMap::Version(_) | BadMap::Level(_))) => Some(bad.to_string()),
+        CallError::OldCluster(_) => Some(error.to_string()),
         CallError::BadMap(_) | CallError::Late | CallError::Nonsense => None,
     }
 }

@@ -22,6 +22,7 @@ use super::evidence;
 use super::founding;
 use super::joining::{self, Joining};
 use super::members::{Members, share_suspicions};
+use super::old_cluster;
 use super::parts::{own_place, start_committer, start_gossip};
 use super::readiness::Ready;
 use super::report;
@@ -71,9 +72,7 @@ use crate::node::store::{Committer, blind, clock_bound, trees, warm_up};
 use crate::rebalance::position;
 use crate::replica::last_purge;
 use crate::replica::mint::stored_number;
-use crate::ring::founding::FOUNDING_MAP;
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::ReleaseLevel;
 use crate::security::login::Mode;
 use crate::storage::{Batch, Storage, StorageError, schema};
 use crate::telemetry::metrics::Metrics;
@@ -462,16 +461,12 @@ impl Node {
         let rank = retirement::rank_at_admission(&self.service.maps, &self.links).await;
         let mut batch = Batch::new();
         if stored.is_none() {
+            old_cluster::check_admission(&self.service.maps, &self.links).await?;
             // The start of a refill is stored in the same batch as the admission. Otherwise a crash between
             // the two could make the node forget that it has lost data.
             let coordinator = &self.service.coordinator;
             let now = coordinator.clock.wall_range().latest;
             let refill = coordinator.refill.begin(now);
-            if refill.is_none() && self.service.maps.current().version <= FOUNDING_MAP {
-                // This node founds a new cluster, so there is no older release to which it could go back.
-                self.service.env.raise_level(ReleaseLevel::NEWEST).await?;
-                self.committer.note_directory_level(self.service.env.directory_level());
-            }
             // The lost disk may have purged records until now.
             last_purge::store(refill.as_ref().map_or(WallMs(0), |_| now), &mut batch);
             batch.writes.extend(refill.unwrap_or_default().writes);

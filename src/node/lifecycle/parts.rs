@@ -51,6 +51,9 @@ pub(super) fn start_committer(
     let copies = PartitionCopies::load(&*storage, config.node.id, known, clock.wall())?;
     let quarantine = Quarantine::load(&*storage)?;
     let refill = Arc::new(Refill::load(&*storage)?);
+    if let Some(upkeep) = storage.upkeep() {
+        upkeep.allow_companions(crate::replica::stored::head_of);
+    }
     let parts = Parts {
         storage,
         minter,
@@ -66,14 +69,11 @@ pub(super) fn start_committer(
         },
         clock,
         metrics: metrics.clone(),
-        directory_level: env.directory_level(),
         map,
         shards: config.runtime.threads.min(SHARDS_MAX),
     };
-    let committer = Committer::start(parts, env.commit, tasks)
-        .map_err(|error| StartError::Storage(format!("a thread for the writes can't be started: {error}")))?;
-    committer.allow_table_format(env.directory_level());
-    Ok(committer)
+    Committer::start(parts, env.commit, tasks)
+        .map_err(|error| StartError::Storage(format!("a thread for the writes can't be started: {error}")))
 }
 
 pub(super) fn own_place(core: &Core, config: &Config) -> OwnPlace {

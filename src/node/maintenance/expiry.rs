@@ -241,7 +241,7 @@ impl Expiry {
         let Some((id, index)) = map.modes.index(keyspace, EXPIRY_INDEX) else { return Ok(false) };
         let due = Due::at(self.wall());
         let Some(mut delete) = due.delete(keyspace, &map.modes.tables[&keyspace]) else { return Ok(false) };
-        // Only a history needs the difference, and older releases know only the plain delete.
+        // Only a history needs the difference.
         if map.modes.histories.open_log(keyspace).is_some() {
             delete.change = Change::Expire;
         }

@@ -57,7 +57,7 @@ impl Indexer {
         let mut due_since = None;
         while !self.committer.has_failed() {
             let map = self.map.borrow_and_update().clone();
-            if std::mem::replace(&mut known, map.version) != map.version && map.level.brings().indexes {
+            if std::mem::replace(&mut known, map.version) != map.version {
                 swept = Some(Vec::new());
                 let ids = map.kept_indexes().into_iter().map(|(_, id)| id);
                 builds = ids.map(|id| (id, builds.remove(&id).unwrap_or_default())).collect();

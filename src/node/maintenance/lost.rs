@@ -137,7 +137,7 @@ impl Pass<'_> {
             let Some((owners, others)) = map.owners_of(tree).zip(self.sources(&map, tree).await) else {
                 break;
             };
-            if !await_all_puts(&self.parts.links, &map, &others).await {
+            if !await_all_puts(&self.parts.links, &others).await {
                 self.waits_for.extend(others);
                 break;
             }

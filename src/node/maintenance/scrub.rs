@@ -401,7 +401,7 @@ impl ScrubParts {
                 return Attempt::Waits;
             }
         }
-        if !await_all_puts(&self.links, &map, &others).await {
+        if !await_all_puts(&self.links, &others).await {
             return Attempt::Waits;
         }
         self.ask_all(&key, others).await

@@ -32,9 +32,6 @@ pub async fn copy_consents(
     peer: NodeId,
     trees: Vec<TreeId>,
 ) -> Result<(), String> {
-    if !map.level.brings().offers {
-        return Ok(());
-    }
     let owners = OwnersVersion { epoch: map.version, last_added: map.version };
     let listed = links.ask(peer, BasedOn { owners, request: ListConsents(trees) }, TIMEOUT_DEFAULT).await;
     let adopted = committer.adopt_consents(listed.map_err(|error| error.to_string())?).await;
@@ -42,12 +39,12 @@ pub async fn copy_consents(
 }
 
 /// Waits until the puts that `peer` coordinates now have an outcome. Returns false if it does not answer.
-pub async fn await_puts(links: &Links, map: &ClusterMap, peer: NodeId) -> bool {
-    !map.level.brings().offers || links.ask(peer, AwaitPuts, PUTS_END_WITHIN).await.is_ok()
+pub async fn await_puts(links: &Links, peer: NodeId) -> bool {
+    links.ask(peer, AwaitPuts, PUTS_END_WITHIN).await.is_ok()
 }
 
 /// Does the same for several peers at once. Call this before reading from any of them, because the put of one may still reach another.
-pub async fn await_all_puts(links: &Links, map: &ClusterMap, peers: &BTreeSet<NodeId>) -> bool {
-    let waits = peers.iter().map(|peer| await_puts(links, map, *peer));
+pub async fn await_all_puts(links: &Links, peers: &BTreeSet<NodeId>) -> bool {
+    let waits = peers.iter().map(|peer| await_puts(links, *peer));
     !join_all(waits).await.contains(&false)
 }

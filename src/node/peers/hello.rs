@@ -27,8 +27,8 @@ use crate::node::store::Committer;
 use crate::ring::disks::{KnownDisk, Verdict};
 use crate::ring::founding::Caller;
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::{Disagreement, ReleaseLevel, Spoken, agree};
-use crate::rpc::messages::hello::{Hello, HelloRefusal, IS_OLDER_COPY, PeerClocks, Release, Welcome};
+use crate::ring::release::{Disagreement, ReleaseLevel, agree};
+use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Release, Welcome};
 use crate::storage::Batch;
 use crate::types::ids::{NodeId, Nonce};
 use crate::types::limits::CLOCK_LEASE;
@@ -51,7 +51,7 @@ struct Accepted {
     nonce: Nonce,
     disk: KnownDisk,
     streams: usize,
-    /// The level whose protocol the two nodes use.
+    /// The level of its release.
     level: ReleaseLevel,
 }
 
@@ -123,7 +123,7 @@ impl Handshakes {
             let mut accepted = self.accepted.lock();
             let known = accepted.get(&hello.node).filter(|known| known.nonce == hello.nonce);
             let streams = known.map_or(0, |known| known.streams);
-            let level = Spoken::OWN.newest.min(hello.spoken.newest);
+            let level = hello.spoken.newest;
             accepted.insert(hello.node, Accepted { nonce: hello.nonce, disk: *disk, streams, level });
         }
         match judged.as_ref().err() {
@@ -164,22 +164,24 @@ impl Handshakes {
         }
     }
 
-    /// Notes a new stream of another node's process. Returns the level whose protocol the two nodes use. If the process was
-    /// not accepted, returns `None` and notes nothing.
-    pub fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel> {
+    /// Notes a new stream of another node's process. Returns false if the process was not accepted.
+    pub fn accepts(&self, node: NodeId, nonce: Nonce) -> bool {
         let mut accepted = self.accepted.lock();
-        let known = accepted.get_mut(&node).filter(|known| known.nonce == nonce)?;
+        let Some(known) = accepted.get_mut(&node).filter(|known| known.nonce == nonce) else { return false };
         known.streams += 1;
-        let level = known.level;
         drop(accepted);
         self.links.renew_clocks(node);
-        Some(level)
+        true
     }
 
     /// Whether an accepted process is still the present one of its node.
     pub fn is_present(&self, node: NodeId, nonce: Nonce) -> bool {
         let accepted = self.accepted.lock().get(&node).copied();
-        accepted.is_some_and(|known| known.nonce == nonce && !self.links.disks.is_retired(node, &known.disk))
+        // A new data directory may have accepted an older release before it knew the level of the cluster.
+        let is_spoken = |level| level >= ReleaseLevel::NEWEST || level >= self.links.spoken().oldest;
+        accepted.is_some_and(|known| {
+            known.nonce == nonce && !self.links.disks.is_retired(node, &known.disk) && is_spoken(known.level)
+        })
     }
 
     /// Notes that another node has begun to use its stream.
@@ -242,7 +244,7 @@ impl Handshakes {
                  directory and with bootstrap.join"
             ));
         };
-        agree(Spoken::OWN, hello.spoken, map.level).map_err(|why| HelloRefusal {
+        agree(self.links.spoken(), hello.spoken, map.level).map_err(|why| HelloRefusal {
             // The level of the cluster never falls, and this process stays what it is.
             is_final: matches!(why, Disagreement::BelowCluster { .. }),
             ..HelloRefusal::for_now(why.to_string())
@@ -301,7 +303,7 @@ impl Handshakes {
             Verdict::Take(disk) => self.take(hello, name, known.unwrap_or(disk), disk).await.map(|()| disk),
             Verdict::Copy => Err(HelloRefusal::older_copy(format!(
                 "node {node} ({name}) was known with start {} of its data directory, and comes with start \
-                 {}: {IS_OLDER_COPY}, perhaps from a backup. It lacks later writes and votes, so it \
+                 {}: this is an older copy, perhaps from a backup. It lacks later writes and votes, so it \
                  must not take part. Start the node on its latest data directory. If that is lost, start it \
                  on an empty one, which is refilled",
                 known.map_or(0, |known| known.starts),

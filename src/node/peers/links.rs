@@ -120,10 +120,11 @@ impl Introduction for Links {
         }
     }
 
-    fn agree(&self, theirs: &Release) -> Result<ReleaseLevel, Disagreement> {
-        // The other node has accepted the greeting, so it has a protocol in common with this one.
-        let spoken = Spoken { oldest: ReleaseLevel::FIRST, newest: theirs.level };
-        agree(Spoken::OWN, spoken, self.map.borrow().level)
+    fn agree(&self, theirs: ReleaseLevel) -> Result<(), Disagreement> {
+        // A node that speaks only newer protocols refuses this one by itself.
+        let theirs = Spoken { oldest: ReleaseLevel::FIRST, newest: theirs };
+        let own = self.spoken();
+        agree(own, theirs, self.map.borrow().level)
     }
 
     fn welcomed(&self, peer: NodeId, welcome: &Welcome) {
@@ -402,8 +403,15 @@ impl Links {
         self.releases.lock().insert(node, release);
     }
 
+    /// The protocols that this node speaks now.
+    pub fn spoken(&self) -> Spoken {
+        let is_admitted = self.rank.borrow().is_some();
+        if self.map.borrow().needs_full_stop(is_admitted) { Spoken::ONLY_NEWEST } else { Spoken::OWN }
+    }
+
     /// The greeting of this node for another one.
     pub fn hello(&self, peer: NodeId) -> Hello {
+        let spoken = self.spoken();
         let incarnation = self.incarnation();
         let rank = *self.rank.borrow();
         let floor = self.map.borrow().floor(self.me.node);
@@ -420,7 +428,7 @@ impl Links {
             expected: peer,
             durable_clock: self.me.durable_clock,
             is_new: incarnation.is_new,
-            spoken: Spoken::OWN,
+            spoken,
         }
     }
 

@@ -152,10 +152,9 @@ impl CopierParts {
         if tasks.is_empty() {
             return Default::default();
         }
-        let may_ask_for_small = self.receiver.map.borrow().level.brings().small_trees;
         let committer = self.receiver.committer.clone();
         let is_small = move |forest: &Forest, (tree, task): &Task| match task {
-            Effect::Take(TakePage { after, .. }) => may_ask_for_small && after.is_none(),
+            Effect::Take(TakePage { after, .. }) => after.is_none(),
             Effect::Compare(_) | Effect::HandOn | Effect::Delete => {
                 forest.root(*tree).is_some_and(|(_, items)| items <= SMALL_TREE_RECORDS)
             }

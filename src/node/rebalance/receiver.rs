@@ -16,7 +16,6 @@ use super::own_disk::OwnDisk;
 use crate::machine::Machine;
 use crate::node::admission::Admission;
 use crate::node::host::env::Clock;
-use crate::node::peers::ask::AskError;
 use crate::node::peers::links::{Contact, Links};
 use crate::node::store::Committer;
 use crate::node::store::job::{Incoming, IncomingPage, Origin, PagePosition};
@@ -30,7 +29,6 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::ring::transition::partition_copy;
 use crate::ring::transition::stake::Ticket;
-use crate::rpc::messages::Reason;
 use crate::rpc::messages::owners::BasedOn;
 use crate::rpc::messages::transfer::{TransferRecords, Transferred};
 use crate::storage::{StorageError, schema};
@@ -135,10 +133,6 @@ impl ReceiverParts {
         let answered = self.clock.mono();
         let answer = match answer {
             Ok(answer) => answer,
-            Err(AskError::Refused(refusal)) if refusal.reason == Reason::BadRequest => {
-                tracing::info!(%source, %refusal, "a peer gives no pages of records");
-                return (Outcome::Unable, 0);
-            }
             Err(error) => {
                 tracing::debug!(%source, %error, ?tree, "a peer gave no page of records");
                 return (Outcome::Failed, 0);
@@ -305,9 +299,6 @@ impl Run {
     /// Receives the trees that are small, many at a time. The machine gets all others, and those that have failed here.
     async fn take_small_trees(&mut self) {
         let map = self.parts.map.borrow().clone();
-        if !map.level.brings().small_trees {
-            return;
-        }
         let parts = self.parts.clone();
         let request = |wanted: Wanted| {
             let mut up = wanted.sources;

@@ -23,7 +23,6 @@ use crate::node::consensus::holds::throttled;
 use crate::node::host::budget::Gate;
 use crate::quorum::cas::repeats::{self, Repeats};
 use crate::quorum::page::RecordPage;
-use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::storage::schema::{self, StoredKey};
 use crate::types::error::{Cause, Failure, Invalid};
@@ -128,7 +127,7 @@ impl Coordinator {
             Operation::Redis(_) | Operation::Item(_) => false,
             _ => effect.is_none(),
         };
-        // Below level 8 a coordinator does not return the value that it has touched, so this node reads the key.
+        // The answer to a retry does not have the value that was touched, so this node reads the key.
         if tells_value && effect.is_some() && found == Register::ABSENT {
             let read = Box::pin(self.consensus.run(route, &request.key, Command::Read, deadline)).await;
             found = read.map_err(Failure::in_doubt)?.result.found;
@@ -232,32 +231,24 @@ impl Coordinator {
             Operation::Touch { .. } if ttl_ms.is_none() => {
                 return Err(Invalid::new("ttl", "must be given for a touch, because the keyspace has none"));
             }
-            Operation::Touch { gets_value: true, .. } if route.map.level.brings().get_and_touch => {
-                Mutation::GetAndTouch
-            }
+            Operation::Touch { gets_value: true, .. } => Mutation::GetAndTouch,
             Operation::Touch { .. } => Mutation::Touch,
-            Operation::Typed { kind, value, .. } => {
-                route.map.level.require(Feature::Redis)?;
-                Mutation::PutTyped(*kind, copy(value))
-            }
+            Operation::Typed { kind, value, .. } => Mutation::PutTyped(*kind, copy(value)),
             Operation::Item(write) => Mutation::Item(write.clone()),
-            Operation::Redis(program) => {
-                route.map.level.require(Feature::Redis)?;
-                Mutation::Redis(program.clone())
-            }
+            Operation::Redis(program) => Mutation::Redis(program.clone()),
         };
         let Idempotency { request_id, id_time, is_first_attempt, invocation, .. } = request.idempotency;
         let attempt = match (request_id, invocation) {
             (Some(id), _) => Attempt::of_client(id, id_time, is_first_attempt),
-            (None, Some(call)) if route.map.level.brings().annexes => self.attempt_of_sdk(call, route),
-            (None, _) => self.consensus.new_attempt(deadline),
+            (None, Some(call)) => self.attempt_of_sdk(call),
+            (None, None) => self.consensus.new_attempt(deadline),
         };
         Ok(CasWrite { mutation, condition: request.operation.condition().cloned(), ttl_ms, attempt })
     }
 
-    fn attempt_of_sdk(&self, call: Invocation, route: &Route) -> Attempt {
+    fn attempt_of_sdk(&self, call: Invocation) -> Attempt {
         let attempt = Attempt::of_sdk(call.id, self.clock.wall());
-        if call.sending == Sending::First && route.map.level.brings().distinct_first_attempts {
+        if call.sending == Sending::First {
             attempt.with_own_id(self.consensus.random_id().0 as u32)
         } else {
             attempt

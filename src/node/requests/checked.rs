@@ -81,14 +81,8 @@ impl CheckedWrite<'_> {
     }
 
     /// Asks whether a replica remembers this write.
-    pub fn find_request(
-        &self,
-        id: RequestId,
-        as_witness: bool,
-        age: Option<Duration>,
-    ) -> BasedOn<FindRequest> {
-        let request =
-            FindRequest { keyspace: self.key.keyspace, key: self.key.key.clone(), id, as_witness, age };
+    pub fn find_request(&self, id: RequestId, age: Option<Duration>) -> BasedOn<FindRequest> {
+        let request = FindRequest { keyspace: self.key.keyspace, key: self.key.key.clone(), id, age };
         BasedOn { owners: self.route.owners(), request }
     }
 }

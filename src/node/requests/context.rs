@@ -12,17 +12,11 @@ use crate::types::error::Invalid;
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::PAST_REQUESTS;
-use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
 use crate::version::codec::{self, ClientContext};
 use crate::version::dvv::Context;
 use crate::version::hlc::Stamp;
 use crate::version::record::Record;
-
-/// Whether a delete without a context means all values of its key, and so must read them first.
-pub fn has_reading_deletes(route: &Route) -> bool {
-    route.keyspace.conflicts == Conflicts::Siblings && route.map.level.brings().reading_deletes
-}
 
 /// Decodes the context that a client sends with a write.
 pub fn client_context(bytes: &Bytes, route: &Route, key: &Key) -> Result<ClientContext, Invalid> {

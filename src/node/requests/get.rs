@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Coordinator;
-use super::context::{context_of, has_reading_deletes};
+use super::context::context_of;
 use super::readings::KeyReading;
 use super::session::RequestSession;
 use crate::api::guard::{Permit, Permitted};
@@ -87,7 +87,7 @@ impl Coordinator {
         let siblings = record.map(|record| record.live(now)).unwrap_or_default();
         let context = match record {
             Some(record) => context_of(record, tag),
-            None if has_reading_deletes(route) => Bytes::from_static(codec::NO_VERSIONS),
+            None if route.keyspace.conflicts == Conflicts::Siblings => Bytes::from_static(codec::NO_VERSIONS),
             None => Bytes::new(),
         };
         Ok(GetDone {
@@ -148,7 +148,6 @@ impl Coordinator {
             own_hints,
             is_atomic,
             is_repeat: false,
-            has_frames: route.map.level.brings().frames,
             gate: None,
         }
     }

@@ -10,7 +10,7 @@
 //!   put. [`put_driver`] carries out what the state machine of a put asks for, and [`put_news`] has the messages to that
 //!   driver. [`repeat`] acknowledges a write that was stored before. [`unhide`] ends the consents that a dead
 //!   coordinator has left behind, or finishes its write.
-//! - [`unoffered`] coordinates the writes that make no offers. It uses [`recall_driver`], [`lease_driver`] and [`inquiry_driver`], and
+//! - [`unoffered`] coordinates the writes that make no offers. It uses [`recall_driver`] and [`lease_driver`], and
 //!   [`turns`] lets its writes with the same request id run one after the other.
 //! - [`get`] runs gets, and [`scan`] the pages of a scan. Both are reads: [`read_driver`] runs their state
 //!   machine, [`read_news`] has the messages to that driver, and [`readings`] has the differences between the two.
@@ -44,7 +44,6 @@ pub mod context;
 pub mod feed;
 pub mod forward;
 pub mod get;
-pub mod inquiry_driver;
 mod items;
 pub mod lease_driver;
 pub mod needs;

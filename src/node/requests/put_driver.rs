@@ -219,7 +219,6 @@ impl RunningPut {
                 self.trace.end(Stage::Replica(from), now, answer.is_ok());
                 let answered = |answer| Event::Answered { from, round, answer };
                 match answer {
-                    // A replica of an old release says `Superseded` where others acknowledge a write that has lost.
                     Ok(_) => self.events.push(answered(Answer::Acked)),
                     Err(NoAnswer::Lost) => self.events.push(answered(Answer::Lost)),
                     Err(_) if round != self.machine.round() => {}

@@ -54,8 +54,6 @@ pub struct KeyReading {
     pub is_atomic: bool,
     /// Whether the read belongs to a repeated write, which must find hidden versions so that it can replace them.
     pub is_repeat: bool,
-    /// Whether all nodes of the cluster take requests in frames.
-    pub has_frames: bool,
     /// Reserves the memory for the record, if the read has a budget.
     pub gate: Option<Arc<Gate>>,
 }
@@ -127,7 +125,7 @@ impl Reading for KeyReading {
         let of_home = if self.is_repeat { FetchReason::Repeat } else { FetchReason::Read };
         let reason = if is_home { of_home } else { FetchReason::ReadHints };
         let own = own.and_then(Option::as_deref);
-        if reason == FetchReason::Read && self.has_frames {
+        if reason == FetchReason::Read {
             return link.read(&self.key.storage_key, own.map(Have::of), self.owners, mailbox);
         }
         let request = Fetch { have: own.map(Record::digest), ..Fetch::new(&self.key, reason) };

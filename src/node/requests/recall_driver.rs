@@ -100,7 +100,7 @@ impl Coordinator {
         let replicas = write.route.homes.iter().chain(&write.plan.fallbacks).copied();
         for node in replicas.filter(|node| *node != self.me) {
             let heard = heard.clone();
-            let sent = self.links.ask_then(node, write.find_request(id, false, age), None, move |answer| {
+            let sent = self.links.ask_then(node, write.find_request(id, age), None, move |answer| {
                 let _ = heard.send((node, answer.answer));
             });
             if sent.is_ok() {

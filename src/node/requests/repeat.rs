@@ -24,13 +24,6 @@ use crate::types::policy::{Conflicts, Level};
 use crate::version::record::Record;
 use crate::version::session::Floor;
 
-/// The answer to a repeated write.
-pub struct Repeated {
-    pub done: WriteDone,
-    /// Whether the replicas hold the `lww` version of another write.
-    pub is_replaced: bool,
-}
-
 impl Coordinator {
     /// Brings the version with this outcome, or a newer one, to `w` replicas. `holder` is a node that probably has it.
     pub(super) async fn repeat(
@@ -39,7 +32,7 @@ impl Coordinator {
         id: RequestId,
         outcome: WriteOutcome,
         holder: Option<NodeId>,
-    ) -> Result<Repeated, Failure> {
+    ) -> Result<WriteDone, Failure> {
         let CheckedWrite { route, w, .. } = *write;
         self.metrics.requests_repeated.inc();
         let mut done = self.spread(write, id, outcome, holder, w).await?;
@@ -61,7 +54,7 @@ impl Coordinator {
             write.token.clone().map(|token| token.read(self.clock.wall(), done.answer.as_deref(), holders));
         let is_replaced =
             matches!(done.answer.as_deref(), Some(Record::Lww(winner)) if winner.request != Some(id));
-        let done = WriteDone {
+        Ok(WriteDone {
             context: context_of_write(write.seen.clone(), outcome, Some(id)),
             w: w.into(),
             acks: done.holders,
@@ -70,8 +63,7 @@ impl Coordinator {
             session: session.unwrap_or_default(),
             clock: None,
             conditional: None,
-        };
-        Ok(Repeated { done, is_replaced })
+        })
     }
 
     /// Reads the key from at least `answers` replicas of each list, until it finds the write or a newer one. Writes that back to `w` replicas.
@@ -118,7 +110,7 @@ impl Coordinator {
     }
 
     /// The failure of a repeated write of which it can't be said whether it has taken effect.
-    pub(super) fn unknown_fate(&self, write: &CheckedWrite<'_>) -> Failure {
+    fn unknown_fate(&self, write: &CheckedWrite<'_>) -> Failure {
         self.unanswered(write.route, write.w, Cause::TooFewAcks, Applied::Maybe, write.route.homes.to_vec())
     }
 }

@@ -368,8 +368,7 @@ impl Coordinator {
             Conflicts::Lww | Conflicts::Siblings => DeadBy::time(*now),
             Conflicts::Cas => DeadBy { now: *now, epoch: at.owners().epoch },
         };
-        let may_omit = route.map.level.brings().omissions && skipped.is_none();
-        let omission = if may_omit { stride.omission(by) } else { None };
+        let omission = if skipped.is_none() { stride.omission(by) } else { None };
         let fallbacks = match request.partition_key {
             Some(_) => self.fallbacks(&at, request.sloppy),
             None => Vec::new(),

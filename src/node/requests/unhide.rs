@@ -83,8 +83,7 @@ impl Coordinator {
         let last =
             match self.read_at(&route, Level::Quorum, self.key_reading(&route, key.clone(), true)).await {
                 Ok(record) => record,
-                Err(_) if route.map.level.brings().rescues => self.rescue(&route, key, &hidden).await?,
-                Err(failure) => return Err(failure),
+                Err(_) => self.rescue(&route, key, &hidden).await?,
             };
         let Some(last) = last else { return Ok(()) };
         self.uncover(&route, key, last, hidden.consent).await

@@ -3,7 +3,7 @@
 //! Its coordinator makes the version alone. So if the write has a request id, it first asks whether an earlier attempt was carried out
 //! (`src/quorum/recall.rs`), and makes the version only while that answer holds (`src/quorum/lease.rs`).
 //!
-//! A strict `lww` write comes here if the cluster is below level 11, or if it has no request id and the node has no room to give it one. It reads the newest stamp
+//! A strict `lww` write comes here if it has no request id and the node has no room to give it one. It reads the newest stamp
 //! of a majority, and draws a greater one. So its stamp is high enough, at the price of a round trip. But an attempt that has failed can
 //! still replace a later write, if its coordinator's clock was ahead. A replica that is refilled answers no read, so while one is refilled and another
 //! is down, such a write fails.
@@ -20,7 +20,6 @@ use super::checked::CheckedWrite;
 use super::lease_driver::{self, LeaseDriver};
 use super::put_news::PutEnd;
 use crate::api::WriteDone;
-use crate::quorum::inquiry::Fate;
 use crate::quorum::lease::Lease;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
@@ -56,6 +55,7 @@ impl Coordinator {
         alone_until: Option<Mono>,
         lease: Option<&LeaseDriver<'_>>,
     ) -> Result<WriteDone, Failure> {
+        debug_assert!(write.id.is_none() || !write.is_strict(), "a strict write with an id makes offers");
         let mut put = write.put();
         if let Some(id) = write.id {
             put.turn = Some(self.take_turn(&write, id).await?);
@@ -73,17 +73,7 @@ impl Coordinator {
             put.write.lease = lease.map(|lease| lease.ask(self.recall_valid(write.route), has_fallbacks));
             let is_first = alone_until.is_some_and(|until| lease.is_some() || self.clock.mono() < until);
             if let Some(earlier) = self.earlier_attempt(&write, id, is_first).await? {
-                let repeated = Box::pin(self.repeat(&write, id, earlier.outcome, Some(earlier.node))).await?;
-                let needs_inquiry = repeated.is_replaced
-                    && write.is_strict()
-                    && !write.is_sloppy
-                    && self.committer.has_witnesses();
-                let fate = if needs_inquiry { Box::pin(self.fate(&write, id)).await } else { Fate::Replaced };
-                match fate {
-                    Fate::Replaced => return Ok(repeated.done),
-                    Fate::Unknown => return Err(self.unknown_fate(&write)),
-                    Fate::NeverApplied => {}
-                }
+                return Box::pin(self.repeat(&write, id, earlier.outcome, Some(earlier.node))).await;
             }
             self.check_new(id, &write.seen)?;
         }

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use super::Coordinator;
 use super::cas::needs_cas;
 use super::checked::CheckedWrite;
-use super::context::has_reading_deletes;
 use super::put_news::PutEnd;
 use super::quotas::cost;
 use crate::api::guard::{Permit, Permitted};
@@ -66,7 +65,7 @@ impl Coordinator {
             is_read_sloppy = found.sloppy;
             now = self.clock.mono();
         }
-        // The coordinator may run an older release, which knows only the empty form.
+        // From here on, a context that covers nothing has the empty form.
         if request.context == NO_VERSIONS {
             request.context.clear();
         }
@@ -147,7 +146,7 @@ impl Coordinator {
         };
         request.operation == Operation::Delete
             && request.context.is_empty()
-            && has_reading_deletes(route)
+            && route.keyspace.conflicts == Conflicts::Siblings
             && !is_of_library()
     }
 
@@ -214,7 +213,7 @@ impl Coordinator {
             PutEnd::Stored(stored) => Ok(self.acknowledge(write, stored)),
             PutEnd::Repeated { stamp, is_final } => {
                 let outcome = WriteOutcome { fingerprint: None, stamp, dot: None };
-                let done = Box::pin(self.repeat(&write, id, outcome, None)).await?.done;
+                let done = Box::pin(self.repeat(&write, id, outcome, None)).await?;
                 Ok(WriteDone { sloppy: done.sloppy || !is_final, ..done })
             }
         }
@@ -268,8 +267,5 @@ impl Coordinator {
 fn makes_offers(request: &WriteRequest, route: &Route) -> bool {
     let needs_majority = route.w(request.w).is_ok_and(|w| 2 * w > route.n());
     let is_replicated = route.homes.len() > 1;
-    route.keyspace.conflicts == Conflicts::Lww
-        && route.map.level.brings().offers
-        && needs_majority
-        && is_replicated
+    route.keyspace.conflicts == Conflicts::Lww && needs_majority && is_replicated
 }

@@ -11,7 +11,6 @@ use crate::api::{FeedHandler, Watching};
 use crate::net::transport::BoxFuture;
 use crate::node::host::tasks::spawn_boxed;
 use crate::node::requests::feed::watch::Watch;
-use crate::ring::release::Feature;
 use crate::rpc::messages::feed::{BackupMarks, FetchListed, ListJournal};
 use crate::rpc::messages::{PeerRefusal, Reply};
 use crate::rpc::service::Sender;
@@ -133,7 +132,6 @@ impl FeedHandler for NodeService {
     fn confirm_backup(&self, by: AsBackup, mark: WallMs) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             self.coordinator.admission.check_serving()?;
-            self.maps.current().level.require(Feature::Feeds)?;
             self.standing
                 .backups
                 .merge(BackupMarks([(by.keyspace(), mark)].into()))

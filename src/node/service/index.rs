@@ -60,12 +60,7 @@ impl NodeService {
             };
             (member.name.clone(), builds.map_err(|error| error.to_string()))
         };
-        let mut asked = Vec::new();
-        // Nodes of an older release don't know the peer request.
-        if map.level.brings().indexes {
-            map.layout.members.iter().for_each(|member| asked.push(ask(member)));
-        }
-        join_all(asked).await
+        join_all(map.layout.members.iter().map(ask)).await
     }
 }
 

@@ -44,6 +44,7 @@ use crate::ring::layout::ClusterMap;
 use crate::ring::release::{Disagreement, ReleaseLevel, check_reads};
 use crate::ring::transition::plans::StagedChange;
 use crate::ring::transition::staging::ClusterEdit;
+use crate::rpc::link::Introduction as _;
 use crate::rpc::messages::forward::Forward;
 use crate::rpc::messages::hello::{Hello, HelloRefusal, PeerClocks, Welcome};
 use crate::rpc::messages::maps::{Decree, Newcomer};
@@ -95,20 +96,13 @@ pub struct Peers {
 /// fetches that map from the asking node.
 pub async fn answer_ahead(peers: Arc<Peers>, mut ahead: mpsc::UnboundedReceiver<(Sender, Asked)>) {
     while let Some((from, request)) = ahead.recv().await {
-        if peers.is_ahead(&from, &request)
+        if peers.is_ahead(&from)
             && let Err(problem) = peers.maps.pull(&peers.replica.links, from.node).await
         {
             tracing::debug!(from = %from.node, problem, "the newer cluster map can't be fetched now");
         }
         // If that has failed, the peer request is refused.
-        match request {
-            // An older release can't read what a vote stores, and may open the data directory until its level has risen.
-            Asked::Offer(_, reply) if !peers.maps.current().level.brings().offers => {
-                let why = "the format level of offers has not reached this node yet";
-                reply.finish(Err(PeerRefusal::new(Reason::NotServing, why)));
-            }
-            request => peers.answer_now(&from, request),
-        }
+        peers.answer_now(&from, request);
     }
 }
 
@@ -184,10 +178,8 @@ impl Peers {
     }
 
     /// Whether a peer request is based on a newer cluster map than the one here.
-    fn is_ahead(&self, from: &Sender, request: &Asked) -> bool {
-        let map = self.maps.current();
-        let has_newer_level = matches!(request, Asked::Offer(..)) && !map.level.brings().offers;
-        has_newer_level || from.owners.is_some_and(|owners| owners.known_since() > map.version)
+    fn is_ahead(&self, from: &Sender) -> bool {
+        from.owners.is_some_and(|owners| owners.known_since() > self.maps.current().version)
     }
 
     fn answer_now(&self, from: &Sender, request: Asked) {
@@ -268,7 +260,6 @@ impl Peers {
             },
             Asked::Salvage(request, reply) => self.source.salvage(from.owners, request, reply),
             Asked::Copies(request, reply) => reply.send(replica.copies(&request)),
-            Asked::HoldDead(request, reply) => replica.hold_dead(from, request, reply),
             Asked::JudgeDead(request, reply) => replica.judge_dead(from, request, reply),
             Asked::PurgeDead(request, reply) => replica.purge_dead(from, request, reply),
             Asked::Hints(reply) => reply.send(replica.hints.answer()),
@@ -328,7 +319,7 @@ impl PeerHandler for Peers {
         })
     }
 
-    fn accepts(&self, node: NodeId, nonce: Nonce) -> Option<ReleaseLevel> {
+    fn accepts(&self, node: NodeId, nonce: Nonce) -> bool {
         self.handshakes.accepts(node, nonce)
     }
 
@@ -375,7 +366,7 @@ impl PeerHandler for Peers {
     fn answer(&self, from: Sender, request: Asked) {
         // A withdrawal must not overtake its offer, which may still wait for a map that has come since.
         let is_withdrawal = matches!(&request, Asked::Offer(offer, _) if offer.terms.kind == Kind::Withdraw);
-        match is_withdrawal || self.is_ahead(&from, &request) {
+        match is_withdrawal || self.is_ahead(&from) {
             // If the task has ended, the node stops.
             true => drop(self.ahead.send((from, request))),
             false => self.answer_now(&from, request),
@@ -429,7 +420,7 @@ impl PeerHandler for Peers {
             }
             let Newcomer { member, level, disk } = newcomer;
             let map = self.maps.current();
-            check_reads(level, map.level).map_err(|why| PeerRefusal::bad_request(why.to_string()))?;
+            self.replica.links.agree(level).map_err(|why| PeerRefusal::bad_request(why.to_string()))?;
             if map.member(member.id).is_some() {
                 return Ok(());
             }

@@ -24,7 +24,6 @@ use crate::node::store::disks::has_room_for;
 use crate::node::store::job::{Incoming, Job, Origin, Purge};
 use crate::node::store::offers::OVERRULED;
 use crate::node::store::shown::Shown;
-use crate::quorum::inquiry;
 use crate::quorum::omission::Omitted;
 use crate::quorum::recall::Memory;
 use crate::replica::apply::ApplyOutcome;
@@ -40,18 +39,16 @@ use crate::rpc::messages::owners::{AskCopies, Copies};
 use crate::rpc::messages::records::{
     Fetch, FetchAnswer, FetchPage, FetchReason, FindRequest, PageAnswer, Store, StoreAnswer, StoreReason,
 };
-use crate::rpc::messages::tombstones::{DeadRecords, HoldDead, JudgeDead, PurgeDead};
+use crate::rpc::messages::tombstones::{DeadRecords, JudgeDead, PurgeDead};
 use crate::rpc::messages::{PeerRefusal, PeerRequest, Reason, Reply};
 use crate::rpc::service::Sender;
 use crate::storage::Storage;
 use crate::storage::schema::{self, StoredKey};
 use crate::telemetry::metrics::Metrics;
-use crate::tombstone::reap::Verdict;
 use crate::types::error::{Cause, Failure};
 use crate::types::ids::{MapVersion, TreeId};
 use crate::types::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::version::codec;
-use crate::version::hlc::Stamp;
 use crate::version::record::Record;
 
 /// What a read has found for another node. A refusal for [`Reason::Storage`] says that a record can't be read.
@@ -82,8 +79,11 @@ pub fn role_of_store(reason: StoreReason) -> Role {
     match reason {
         StoreReason::StandIn(home) => Role::Fallback(Some(home)),
         StoreReason::Exchange => Role::Replica,
-        StoreReason::Write | StoreReason::FinalWrite => Role::Home,
-        StoreReason::Hint(_) | StoreReason::Read | StoreReason::Repair | StoreReason::Witnessed => Role::Home,
+        StoreReason::Write
+        | StoreReason::Hint(_)
+        | StoreReason::Read
+        | StoreReason::Repair
+        | StoreReason::Witnessed => Role::Home,
     }
 }
 
@@ -216,21 +216,21 @@ impl Replica {
             };
             return self.hints.stand_in(home, &key.storage_key, &store.record, store.remember, done);
         }
-        let is_write = matches!(store.reason, StoreReason::Write | StoreReason::FinalWrite);
+        let is_write = store.reason == StoreReason::Write;
         if is_write {
             self.admission.note_served();
         }
         let tree = tree_of(&key.storage_key);
-        let least = match tree {
-            Some(tree) if is_write && matches!(record, Record::Lww(_)) && self.refill.is_filling() => {
-                let map = self.map.borrow().clone();
-                self.refill.least_stamp(&map, self.trees.me, tree)
+        if let Some(tree) = tree
+            && is_write
+            && matches!(record, Record::Lww(_))
+            && self.refill.is_filling()
+        {
+            let map = self.map.borrow().clone();
+            if self.refill.least_stamp(&map, self.trees.me, tree).is_none() {
+                return reply.refuse(PeerRefusal::new(Reason::Refilling, NOT_HEARD));
             }
-            _ => Some(Stamp::default()),
-        };
-        let Some(least) = least else { return reply.refuse(PeerRefusal::new(Reason::Refilling, NOT_HEARD)) };
-        let is_behind =
-            store.reason == StoreReason::Write && record.stamp() <= least && least > Stamp::default();
+        }
         let is_exchange = store.reason == StoreReason::Exchange;
         if is_exchange && let Some((partition, keyspace)) = schema::split_range(&key.storage_key) {
             self.trees.stay(from.node, TreeId { partition, keyspace });
@@ -248,16 +248,12 @@ impl Replica {
             record: Arc::new(record),
             bytes: store.record,
             origin: match store.reason {
-                StoreReason::Write if !is_behind => Origin::Write,
-                StoreReason::FinalWrite => Origin::FinalWrite,
+                StoreReason::Write => Origin::Write,
                 StoreReason::Read => Origin::Read,
                 _ => Origin::Copy,
             },
             old_hint: hinted_at.filter(|at| self.hints.is_too_old(*at)),
-            entry: match store.reason {
-                StoreReason::Write if is_behind => store.remember.map(RememberedRequest::as_hearsay),
-                _ => store.remember,
-            },
+            entry: store.remember,
         };
         let metrics = self.metrics.clone();
         let may_be_young = incoming.old_hint.is_some_and(|at| self.hints.is_age_in_doubt(at));
@@ -272,8 +268,6 @@ impl Replica {
                     "the hint is older than hints.window_ms, and dead records may have been purged since";
                 reply.refuse(PeerRefusal::new(Reason::TooOld, why));
             }
-            // The record is stored nevertheless, because its sender may not wait for the answer any more.
-            Ok(_) if is_behind => reply.send(StoreAnswer::Superseded(least)),
             Ok(outcome) => {
                 let is_new = matches!(outcome, ApplyOutcome::Changed(_));
                 if is_exchange {
@@ -441,19 +435,7 @@ impl Replica {
         find: &FindRequest,
         memory: Memory,
     ) -> Found<Option<RememberedRequest>> {
-        let found = match find.as_witness {
-            true => match self.committer.testify(storage, &key.storage_key, find.id) {
-                Ok((inquiry::Event::Failed, _)) => {
-                    return Err(PeerRefusal::new(
-                        Reason::NotServing,
-                        "the stamp of the write may be too low",
-                    ));
-                }
-                said => said.map(|(_, outcome)| outcome),
-            },
-            false => self.committer.find_request(storage, &key.storage_key, find.id),
-        };
-        match found {
+        match self.committer.find_request(storage, &key.storage_key, find.id) {
             Ok(None) if memory == Memory::Lost => Err(refilling()),
             Ok(None) if self.committer.has_lost_requests() => {
                 Err(PeerRefusal::new(Reason::NotServing, "the remembered requests can't be read"))
@@ -531,21 +513,6 @@ impl Replica {
         }
         check_tree(&map, self.trees.me, dead.tree)?;
         if self.refill.lacks(dead.tree) { Err(refilling()) } else { Ok(()) }
-    }
-
-    /// Says which dead records this node holds.
-    pub fn hold_dead(&self, from: &Sender, request: HoldDead, reply: Reply<HoldDead>) {
-        if let Err(refusal) = self.check_dead(from, &request.0) {
-            return reply.refuse(refusal);
-        }
-        let committer = self.committer.clone();
-        spawn_boxed(async move {
-            let held = |verdicts: Vec<Verdict>| {
-                (0..verdicts.len()).filter(|at| verdicts[*at] != Verdict::Lacks).collect()
-            };
-            let verdicts = committer.holds(request.0.records.into(), MapVersion(0)).await;
-            reply.finish(verdicts.map(held).map_err(PeerRefusal::of_job));
-        });
     }
 
     /// Says to which purges this node agrees.

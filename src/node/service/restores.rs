@@ -45,9 +45,6 @@ impl RestoreHandler for NodeService {
     }
 
     fn exact_within(&self) -> Duration {
-        match self.maps.current().level.brings().doubted_dates {
-            true => self.history.clock_skew().max(CLOCK_SKEW_DEFAULT),
-            false => Duration::ZERO,
-        }
+        self.history.clock_skew().max(CLOCK_SKEW_DEFAULT)
     }
 }

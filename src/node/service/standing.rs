@@ -115,7 +115,7 @@ impl ClusterStanding {
         working.extend(self.out_of_reach(asker).into_iter().map(|node| (node, Handicaps::default())));
         let mut cuts: BTreeSet<_> = stalled(hints).filter(|(_, far)| working.contains_key(far)).collect();
         for (near, standing) in &self.nodes {
-            // An older release names no links, so it is assumed to have all of them.
+            // A node that names neither kind of link has not tried any yet, so none counts as cut.
             let names_links = !standing.linked.is_empty() || !standing.unreached.is_empty();
             let has_answered = |far: &NodeId| *near == asker && self.nodes.contains_key(far);
             let lacks = |far: &&NodeId| *far != near && !standing.linked.contains(far) && !has_answered(far);

@@ -10,11 +10,8 @@ use crate::api::guard::AsAdmin;
 use crate::api::{ChangeUserError, UserChanged, UserRequest};
 use crate::net::tls::network::secure_random;
 use crate::net::tls::sigv4;
-use crate::node::cluster::upgrades::member_levels;
 use crate::ring::access::{Access, Token};
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::ReleaseLevel;
-use crate::ring::upgrade::{Outlook, Upgrade};
 use crate::security::login::Mode;
 use crate::security::posture;
 use crate::security::token::Secret;
@@ -27,27 +24,6 @@ use crate::types::time::{WallMs, WallRange};
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 impl NodeService {
-    /// The map after `map`, with these users. The cluster reaches the level for them at once, without the usual time in which nodes
-    /// can go back: older releases can't be used with a cluster key anyway.
-    fn with_access(&self, map: &ClusterMap, access: Access) -> Result<ClusterMap, UserError> {
-        if map.level.brings().access {
-            return Ok(map.with_access(access)?);
-        }
-        let members = member_levels(self.coordinator.me, &self.coordinator.links, map);
-        match Upgrade::default().judge(self.coordinator.clock.mono(), Duration::ZERO, map.level, &members) {
-            Outlook::RisesIn(level, _) if level.brings().access => {
-                Ok(map.clone().at_level(level.min(ReleaseLevel::NEWEST)).with_access(access)?)
-            }
-            _ => {
-                let is_ready = |level: Option<ReleaseLevel>| level.is_some_and(|level| level.brings().access);
-                let others = members.iter().filter(|member| !member.is_connected || !is_ready(member.level));
-                Err(UserError::OldNodes(
-                    others.map(|member| map.name_of(member.node)).collect::<Vec<_>>().join(", "),
-                ))
-            }
-        }
-    }
-
     fn new_token(&self, user: &str, lifetime: Option<Duration>) -> Result<(Secret, Token), Failure> {
         let random =
             secure_random().map_err(|error| Failure::early(Cause::NotServing(format!("broken: {error}"))))?;
@@ -101,7 +77,7 @@ impl NodeService {
             if access == *map.access {
                 return Ok(None);
             }
-            let mut next = self.with_access(map, access)?;
+            let mut next = map.with_access(access).map_err(UserError::from)?;
             if let Some(subject) = edit.revocation() {
                 next.add_revocation_notice(subject);
             }
@@ -121,8 +97,7 @@ pub async fn keep_lock(node: Arc<NodeService>, mut admitted: watch::Receiver<boo
             let map = node.maps.current();
             if node.maps.leads(links)
                 && posture::lock(&node.standing.of_cluster(&map).await.postures(&map)) == Some(wanted)
-                && let Ok(next) =
-                    node.with_access(&map, Access { is_locked: wanted, ..(*map.access).clone() })
+                && let Ok(next) = map.with_access(Access { is_locked: wanted, ..(*map.access).clone() })
                 && node.maps.propose_step(links, &map, next).await.is_ok()
                 && node.maps.current().access.is_locked == wanted
             {

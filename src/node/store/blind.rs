@@ -21,7 +21,7 @@
 //! - The engine is `lsm`, and its files have at least eight times the size of `storage.cache_bytes`.
 //! - The disk has 9 GiB free, or 1 GiB more than the size of these files. Files that a compaction has replaced stay until the debts are paid.
 //! - The write comes from a client, and its keyspace has no index. Hints, repairs and restores read first.
-//! - The write is strict and the cluster has level 11, or this node coordinates the write.
+//! - The write is strict, or this node coordinates the write.
 //! - No damage is known near the key, and that part of the Merkle tree is not being rebuilt after a crash.
 //! - The background thread keeps up. The debts may take 24 MiB of memory, and each tree may have 1 024 of them.
 //!

@@ -6,11 +6,9 @@ use super::disks::{CHECKED_TWICE_BYTES, has_room_for};
 use super::job::{Incoming, Origin};
 use super::offers::OVERRULED;
 use super::reserve::Share;
-use super::unsynced::fingerprint;
 use super::writer::{Writer, load_cause, storage_cause};
 use crate::canary::{self, Canary};
 use crate::replica::apply::{self, ApplyOutcome, ApplyResult};
-use crate::replica::request_packs::Testimony;
 use crate::replica::stored::LoadError;
 use crate::replica::{last_purge, requests};
 use crate::storage::{Batch, schema};
@@ -21,16 +19,6 @@ use crate::version::fingerprint::HashedChange;
 use crate::version::record::Record;
 
 impl Writer {
-    /// Whether this node is a witness of a version that it stores now (`src/quorum/inquiry.rs`).
-    fn testimony(&self, storage_key: &[u8], origin: Origin) -> Testimony {
-        let Some((partition, keyspace)) = schema::split_range(storage_key) else { return Testimony::Unsure };
-        let tree = TreeId { partition, keyspace };
-        // The coordinator of a final write has made sure that its stamp is high enough.
-        let is_sure = origin == Origin::FinalWrite
-            || (!self.refill.lacks(tree) && self.copies.lock().serves_completely(tree));
-        if is_sure { Testimony::Sure } else { Testimony::Unsure }
-    }
-
     /// Whether a tombstone of this key may have been purged since the time `written`, by this node or by the owners before it.
     fn may_be_purged_since(&self, storage_key: &[u8], written: WallMs) -> bool {
         let was_owner = schema::split_range(storage_key).is_some_and(|(partition, keyspace)| {
@@ -47,7 +35,7 @@ impl Writer {
         if old_hint.is_some_and(|written| self.may_be_purged_since(storage_key, written)) {
             return Ok(ApplyOutcome::TooOld);
         }
-        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
+        let is_write = *origin == Origin::Write;
         if is_write
             && bytes.len() >= CHECKED_TWICE_BYTES
             && !has_room_for(&*self.storage, storage_key, record.has_value(), bytes.len())
@@ -75,22 +63,10 @@ impl Writer {
             self.check_reserve(Share::Reads)?;
         }
         match (*origin, &outcome, newer) {
-            // It came from a read earlier, and was replaced since. So this replica has stored it.
-            (Origin::Write, ApplyOutcome::Superseded(_), _)
-                if self.copied.lock().has(fingerprint(storage_key), record) =>
-            {
-                outcome = ApplyOutcome::Unchanged;
-            }
             // A concurrent write has replaced it. This replica acknowledges it, so it must remember the request id.
-            (Origin::FinalWrite, ApplyOutcome::Superseded(_), _) => outcome = ApplyOutcome::Unchanged,
+            (Origin::Write, ApplyOutcome::Superseded(_), _) => outcome = ApplyOutcome::Unchanged,
             (Origin::Read, ApplyOutcome::Unchanged, Some(stamp)) => {
                 return Ok(ApplyOutcome::Superseded(stamp));
-            }
-            (Origin::Read | Origin::Copy | Origin::Page, ApplyOutcome::Changed(_), _)
-                if matches!(**record, Record::Lww(_)) =>
-            {
-                let newest = self.minter.lock().clock().last();
-                self.copied.lock().note(self.clock.mono(), fingerprint(storage_key), record, newest);
             }
             _ => {}
         }
@@ -104,14 +80,13 @@ impl Writer {
         if let Some(entry) = entry
             && !is_overruled
             && !had_late_copy
-            && !matches!(outcome, ApplyOutcome::Superseded(_))
             && !(outcome == ApplyOutcome::Unchanged && self.remembers(&entry))
         {
             let mut batch = match outcome {
                 ApplyOutcome::Changed(batch) => batch,
                 _ => Batch::new(),
             };
-            self.remember(&[entry], self.testimony(storage_key, *origin), &mut batch);
+            self.remember(&[entry], &mut batch);
             outcome = ApplyOutcome::Changed(batch);
         }
         match (&mut outcome, damage) {

@@ -149,10 +149,8 @@ pub struct Mending {
 /// Why a record was sent to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// A coordinator of a release below level 11 has just made this version. It must know if a greater stamp is there.
+    /// A coordinator has just made this version.
     Write,
-    /// A coordinator has just made this version, and will give it no other stamp.
-    FinalWrite,
     /// A read of the key returns this version when enough replicas have stored it. If a greater stamp is there, the read
     /// must know.
     Read,

@@ -22,7 +22,6 @@ use crate::quorum::recall::Memory;
 use crate::replica::fetch::{self, Copy};
 use crate::replica::open_offers::{self, OpenOffers};
 use crate::replica::refill::NOT_HEARD;
-use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{self, Fingerprint, RememberedRequest};
 use crate::replica::sealed::SealedVersion;
 use crate::storage::Batch;
@@ -271,7 +270,7 @@ impl Writer {
             && self.counts_copy(&entry)
             && !self.remembers(&entry)
         {
-            self.remember(&[entry], Testimony::Unsure, batch);
+            self.remember(&[entry], batch);
         }
     }
 

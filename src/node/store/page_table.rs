@@ -46,7 +46,6 @@ impl Writer {
         }
         let now = self.clock.wall();
         let settled_before = now.0.saturating_sub(REQUEST_MEMORY.as_millis() as u64);
-        let format = self.value_format();
         let mut puts = Batch::new();
         let mut records = Vec::with_capacity(page.records.len());
         for (position, incoming) in page.records.iter().enumerate() {
@@ -57,8 +56,10 @@ impl Writer {
                 continue;
             }
             let value = match record.without_vote() {
-                Some(copy) => stored::encode_as(format, key, &codec::encode_record(&copy)),
-                None => stored::encode_as(format, key, &incoming.bytes),
+                Some(copy) => {
+                    stored::encode_as(schema::XXH3_VALUE_VERSION, key, &codec::encode_record(&copy))
+                }
+                None => stored::encode_as(schema::XXH3_VALUE_VERSION, key, &incoming.bytes),
             };
             if value.len() >= BLOB_BYTES_MIN {
                 continue;

@@ -4,7 +4,6 @@ use parking_lot::MutexGuard;
 
 use super::writer::Writer;
 use crate::antientropy::debts::Debt;
-use crate::replica::request_packs::Testimony;
 use crate::replica::requests::RememberedRequest;
 use crate::storage::Batch;
 use crate::types::error::Cause;
@@ -35,7 +34,7 @@ impl Writer {
         let Prepared { mut batch, records, debts, outcomes } = prepared;
         let in_order = self.order.lock();
         if !outcomes.is_empty() {
-            self.remember(&outcomes, Testimony::Sure, &mut batch);
+            self.remember(&outcomes, &mut batch);
         }
         if !batch.is_empty() {
             self.write_records(&records, debts, &mut batch)?;

@@ -109,13 +109,10 @@ impl Writer {
         }
         let now = self.clock.wall();
         self.add_reminders(records, now, batch);
-        // An older release deletes an entry whose time is not exactly that of the record.
-        let may_round = self.level().brings().probations;
         let mut probations = self.probations.lock();
         for (storage_key, dead_since) in deaths(records) {
             let rounded = dead_index::listed_at(storage_key, dead_since, now, probations.times().grace);
-            batch
-                .put(schema::dead_key(if may_round { rounded } else { dead_since }, storage_key), Vec::new());
+            batch.put(schema::dead_key(rounded, storage_key), Vec::new());
             probations.note(storage_key, dead_since);
         }
     }

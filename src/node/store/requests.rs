@@ -13,13 +13,10 @@ use parking_lot::RwLockReadGuard;
 use super::Committer;
 use super::job::Job;
 use super::writer::Writer;
-use crate::quorum::inquiry;
 use crate::replica::request_memory::{Location, RequestMemory};
-use crate::replica::request_packs::Testimony;
 use crate::replica::requests::{self, RememberedRequest, WriteOutcome};
 use crate::replica::stored::LoadError;
-use crate::ring::release::ReleaseLevel;
-use crate::storage::{Batch, Storage, schema};
+use crate::storage::{Batch, Storage};
 use crate::types::backlog::Backlog;
 use crate::types::error::Cause;
 use crate::types::ids::RequestId;
@@ -48,34 +45,6 @@ impl Committer {
         self.locate_request(id).outcomes(storage).into_iter().next().transpose()
     }
 
-    /// What this node says in an inquiry about an `lww` write, if it has not lost its memory of request ids. Also returns the outcome.
-    pub fn testify(
-        &self,
-        storage: &dyn Storage,
-        storage_key: &[u8],
-        id: RequestId,
-    ) -> Result<(inquiry::Event, Option<WriteOutcome>), LoadError> {
-        let mut outcomes = self.locate_request(id).outcomes(storage).into_iter();
-        // A copy that has lost against the record is only hearsay.
-        let stored = outcomes.find(|outcome| !matches!(outcome, Ok(WriteOutcome { fingerprint: None, .. })));
-        let stored = stored.transpose()?;
-        let answer = match stored {
-            Some(outcome) if self.locate_request(id).is_unsure(storage, outcome.stamp) => {
-                inquiry::Event::Failed
-            }
-            Some(outcome) => inquiry::Event::Witness(outcome.stamp),
-            // The record does not say whether the copy was complete when it was stored.
-            None if requests::find_in_record(storage, storage_key, id)?.is_some() => inquiry::Event::Failed,
-            None => inquiry::Event::Unaware,
-        };
-        Ok((answer, stored))
-    }
-
-    /// Whether each replica remembers the request ids of all writes that it acknowledges. Older releases do not.
-    pub fn has_witnesses(&self) -> bool {
-        self.writer().level().brings().witnesses
-    }
-
     /// Whether a recent request may be unknown here because its outcome could not be read at the start.
     pub fn has_lost_requests(&self) -> bool {
         self.writer().read_requests().is_incomplete(self.writer().clock.mono())
@@ -84,23 +53,6 @@ impl Committer {
     /// Where the outcomes of a request may be stored.
     pub fn locate_request(&self, id: RequestId) -> Location {
         self.writer().read_requests().locate(id)
-    }
-
-    /// Notes that the data directory has got this level, so that its formats may be written.
-    pub fn note_directory_level(&self, level: ReleaseLevel) {
-        *self.writer().directory_level.lock() = level;
-        self.allow_table_format(level);
-    }
-
-    /// Lets the engine write the files of this level. `identity.toml` must have the level already, so that older releases refuse them.
-    pub fn allow_table_format(&self, level: ReleaseLevel) {
-        let Some(upkeep) = self.writer().storage.upkeep() else { return };
-        if level.brings().compressed_tables {
-            upkeep.allow_new_format();
-        }
-        if level.brings().companions {
-            upkeep.allow_companions(crate::replica::stored::head_of);
-        }
     }
 
     /// How far [`Committer::forget_requests`] is behind.
@@ -127,26 +79,9 @@ impl Writer {
         self.metrics.requests_remembered.set(memory.count());
     }
 
-    /// The level of the data directory. It gets the level of a cluster map before that map is used.
-    pub(super) fn level(&self) -> ReleaseLevel {
-        (*self.directory_level.lock()).max(self.map.borrow().level)
-    }
-
-    /// The format of stored values with the quickest checksum that each release of this level reads.
-    pub(super) fn value_format(&self) -> u8 {
-        if self.level().brings().xxh3_checksums { schema::XXH3_VALUE_VERSION } else { schema::VALUE_VERSION }
-    }
-
     /// Adds the outcomes of requests to the batch that stores their versions. Call this only once for a batch.
-    pub(super) fn remember(&self, requests: &[RememberedRequest], testimony: Testimony, batch: &mut Batch) {
-        let level = self.level();
-        self.read_requests().remember(
-            requests,
-            testimony,
-            level.brings().request_packs,
-            self.clock.wall(),
-            batch,
-        );
+    pub(super) fn remember(&self, requests: &[RememberedRequest], batch: &mut Batch) {
+        self.read_requests().remember(requests, self.clock.wall(), batch);
     }
 
     /// Whether this outcome of a request is stored, or a later one. An older copy of the same write must not replace it: its coordinator

@@ -12,7 +12,6 @@ use crate::replica::partition_copies::PartitionCopies;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::stamp_cache::StampCache;
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::ReleaseLevel;
 use crate::storage::Storage;
 use crate::tombstone::probation::PurgeTimes;
 use crate::types::ids::{Incarnation, NodeId};
@@ -39,7 +38,6 @@ pub fn parts(storage: Arc<dyn Storage>, map: watch::Receiver<Arc<ClusterMap>>) -
         purge_times: PurgeTimes { grace: TOMBSTONE_GRACE_DEFAULT, message_age: MESSAGE_AGE_MAX },
         clock: Arc::new(SystemClock::default()),
         metrics: Arc::default(),
-        directory_level: ReleaseLevel::NEWEST,
         map,
         shards: 1,
     }

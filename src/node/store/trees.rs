@@ -93,11 +93,7 @@ impl Writer {
 
     /// Stores some regions, or `all`, and deletes old entries of their log and the trees of dropped keyspaces.
     pub(super) fn tend(&self, all: bool) -> Result<Health, Cause> {
-        let may_log = self.level().brings().tree_log;
         let mut forest = self.forest.lock();
-        if may_log {
-            forest.allow_log();
-        }
         let now = self.clock.mono();
         let (before, most) = match all {
             true => (Mono(u64::MAX), usize::MAX),

@@ -5,7 +5,6 @@ use super::disks::CHECKED_TWICE_BYTES;
 use super::writer::{Writer, mint_cause, storage_cause};
 use crate::antientropy::debts::Debt;
 use crate::replica::mint::{self, Mint, MintError, Minted};
-use crate::replica::request_packs::Testimony;
 use crate::replica::stored::{self, LoadError, Previous};
 use crate::storage::StorageError;
 use crate::types::error::Cause;
@@ -27,9 +26,6 @@ impl Writer {
             return Err(self.disk_full());
         }
         let now = self.clock.wall_range();
-        if write.conflicts == Conflicts::Siblings && self.map.borrow().level.brings().lanes {
-            self.minter.lock().allow_folding();
-        }
         // The time limit is checked after the wall clock is read and the minter is locked. So a pause after the check can't
         // give the version a later stamp.
         let minter = || {
@@ -88,7 +84,7 @@ impl Writer {
     ) -> Result<Minted, Cause> {
         // A fallback stores no record but a hint. It remembers the request together with that hint.
         if let Some(entry) = minted.entry.filter(|_| minted.change.is_some()) {
-            self.remember(&[entry], Testimony::Unsure, &mut minted.batch);
+            self.remember(&[entry], &mut minted.batch);
         }
         let mut batch = std::mem::take(&mut minted.batch);
         let record = minted.change.map(|change| (storage_key, HashedChange::of(storage_key, change)));

@@ -37,8 +37,10 @@ struct Judged {
 }
 
 impl Judged {
-    fn add_to<'a>(&self, prepared: &mut Prepared<'a>, format: u8, Vote { storage_key, bytes, .. }: &'a Vote) {
-        prepared.batch.put(storage_key.clone(), stored::encode_as(format, storage_key, bytes));
+    fn add_to<'a>(&self, prepared: &mut Prepared<'a>, Vote { storage_key, bytes, .. }: &'a Vote) {
+        prepared
+            .batch
+            .put(storage_key.clone(), stored::encode_as(schema::XXH3_VALUE_VERSION, storage_key, bytes));
         prepared.records.push((storage_key, self.change));
         if let Some(pointer) = &self.ended_hold {
             prepared.batch.delete(pointer.key());
@@ -112,7 +114,6 @@ impl Writer {
     pub(super) fn accept(&self, votes: &[Vote]) -> Result<Vec<Response>, Cause> {
         let judged: Vec<Judged> =
             votes.iter().map(|vote| self.judge(vote, votes.len() > 1)).collect::<Result<_, _>>()?;
-        let format = self.value_format();
         let mut prepared = Prepared::for_records(votes.len());
         let mut responses = Vec::with_capacity(votes.len());
         let mut accepted = Vec::with_capacity(votes.len());
@@ -122,7 +123,7 @@ impl Writer {
             responses.push(begun.map_or_else(Response::Outbid, |()| Response::Accepted));
             if begun.is_ok() {
                 self.force_sync(&vote.storage_key);
-                judged.add_to(&mut prepared, format, vote);
+                judged.add_to(&mut prepared, vote);
                 accepted.push((vote, judged));
             }
         }

@@ -36,7 +36,6 @@ use super::unsynced::Unsynced;
 use crate::antientropy::debts::Debt;
 use crate::antientropy::forest::Forest;
 use crate::node::host::env::Clock;
-use crate::replica::copied::Copied;
 use crate::replica::dead_walk::SharedSpans;
 use crate::replica::mint::{MintError, Minter};
 use crate::replica::open_offers::OpenOffers;
@@ -49,7 +48,6 @@ use crate::replica::stamp_ceilings::StampCeilings;
 use crate::replica::stored::LoadError;
 use crate::replica::unfiled_entries::UnfiledEntries;
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::ReleaseLevel;
 use crate::storage::{Batch, Storage, StorageError, Write};
 use crate::telemetry::metrics::Metrics;
 use crate::tombstone::all_probations::AllProbations;
@@ -83,8 +81,6 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
-    /// The level that the data directory had at the start. Older releases refuse the directory.
-    pub directory_level: ReleaseLevel,
     /// The cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
     /// How many shards carry out the jobs.
@@ -108,8 +104,6 @@ pub struct Writer {
     pub(super) probations: Mutex<AllProbations>,
     /// Wakes the task that does what the partition copies want.
     pub(super) copies_due: Notify,
-    /// The versions that have lately arrived as copies.
-    pub(super) copied: Mutex<Copied>,
     pub(super) offers: Mutex<OpenOffers>,
     pub(super) disks: Arc<Disks>,
     pub(super) hidden_keys: HiddenKeys,
@@ -123,8 +117,6 @@ pub struct Writer {
     pub(super) stopping: AtomicBool,
     /// Knows where the outcomes of requests are stored.
     pub(super) requests: RwLock<RequestMemory>,
-    /// The data directory has at least this level.
-    pub(super) directory_level: Mutex<ReleaseLevel>,
     pub(super) times: Times,
     pub(super) bound: StoredBound,
     pub(super) durability: Durability,
@@ -172,7 +164,6 @@ impl Writer {
             clock,
             metrics,
             map,
-            directory_level,
             ..
         } = parts;
         let mut requests = load_requests(&*storage, clock.mono());
@@ -195,13 +186,11 @@ impl Writer {
             copies: Mutex::new(copies),
             stamps: Mutex::new(stamps),
             copies_due: Notify::new(),
-            copied: Mutex::default(),
             unsynced: Mutex::default(),
             synced: watch::Sender::new(0),
             failure: OnceLock::new(),
             stopping: AtomicBool::new(false),
             requests: RwLock::new(requests),
-            directory_level: Mutex::new(directory_level),
             times: Times::default(),
             bound: StoredBound::default(),
             durability,

@@ -15,15 +15,11 @@ use tokio::time::{Instant, sleep};
 use super::running::{READY_WITHIN, Running, clients, own_name, print_ready};
 use super::secrets::Secrets;
 use super::site::{PORTS_APART, Site, Wanted};
-use crate::cli::client::{Access, Client};
 use crate::cli::completion::quoted;
 use crate::cli::key::KEY_FILE;
 use crate::cli::output::{self, CliError, CliResult, Exit};
 use crate::cli::signals::Signals;
-use crate::cli::status;
-use crate::ring::release::ReleaseLevel;
 use crate::text::escape::printable;
-use crate::types::limits::TIMEOUT_DEFAULT;
 
 const NAMES: [&str; 3] = ["eu", "us", "asia"];
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -138,23 +134,11 @@ impl Member {
         self.site.is_secure.then(|| self.site.dir.join("secrets").join(KEY_FILE))
     }
 
-    /// A new cluster reaches the level that sites need a little after it is ready.
     async fn wait_ready(&mut self, secrets: Option<&Secrets>) -> Result<(), CliError> {
         self.running.wait_ready(&self.site).await?;
         let endpoints = self.endpoints();
         if let Some(secrets) = secrets {
             secrets.ensure_token(&endpoints, false).await?;
-        }
-        let access = secrets.map_or(Ok(Access::default()), Secrets::access)?;
-        let client = Client::connect(&endpoints, TIMEOUT_DEFAULT, &access)?;
-        let deadline = Instant::now() + READY_WITHIN;
-        // After the deadline, `site add` says what is wrong.
-        while Instant::now() < deadline {
-            let answer = status::ask(&client).await;
-            if answer.is_ok_and(|status| ReleaseLevel::of_wire(status.release_level).brings().sites) {
-                break;
-            }
-            sleep(RETRY_PAUSE).await;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use crate::cli::output::{CliError, Exit};
 use crate::node::cluster::maps::stored_map;
 use crate::node::host::datadir::{DataDir, DataDirError, Identity, keep_new_files_private};
 use crate::node::host::owner::act_as_owner_of;
+use crate::node::lifecycle::old_cluster::mark_before_opening;
 use crate::replica::stored::{self, LoadError, Stored};
 use crate::ring::layout::ClusterMap;
 use crate::ring::preflist::{PreferenceList, preference_list};
@@ -74,6 +75,7 @@ impl Offline {
         if disk::engine_in(&at).is_none() {
             return Err(failed(&"the node has not stored anything yet"));
         }
+        mark_before_opening(&dir).map_err(|error| failed(&error))?;
         let storage = disk::open(&at, disk::Options::default()).map_err(|error| failed(&error))?;
         let map = stored_map(&storage).map_err(|error| failed(&error))?;
         let map = map.ok_or_else(|| failed(&"the node has not stored a cluster map yet"))?;

@@ -12,7 +12,7 @@
 //! 4. A coordinator that fails with "maybe" counts as silent. It may be cut off from the other replicas, and the next one finds out
 //!    what became of the write.
 //! 5. A guest that was yielded after it was sent names that version to the next coordinator only. If that one does not decide it, or
-//!    is of an older release, or if none follows, the command is in doubt.
+//!    if none follows, the command is in doubt.
 //! 6. A hold that waits between regions gets most of the time at its first coordinator, so that it keeps its place in the queue.
 
 use std::time::Duration;
@@ -70,7 +70,6 @@ pub enum Effect {
 pub struct Dispatch {
     forward: Forward,
     is_patient: bool,
-    peers_take_guests: bool,
     /// How the last attempt has arrived, or before the start how the first one will.
     arrival: Arrival,
     is_in_doubt: bool,
@@ -95,7 +94,6 @@ impl Dispatch {
         Dispatch {
             forward: Forward::new(forward::Plan { homes, deadline, patience, distance }),
             is_patient,
-            peers_take_guests: known.peers_take_guests(),
             arrival,
             is_in_doubt,
         }
@@ -125,7 +123,7 @@ impl Dispatch {
         let event = match event {
             Event::Forward(Failed(failure)) if failure.applied == Applied::Maybe => Silent,
             Event::Forward(event) => event,
-            Event::Yielded(Some(serial)) if self.peers_take_guests => {
+            Event::Yielded(Some(serial)) => {
                 self.arrival = Arrival::Yielded(serial);
                 NotTaken
             }

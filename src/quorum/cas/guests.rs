@@ -19,8 +19,6 @@ pub trait Knowledge {
     fn me(&self) -> NodeId;
     fn distance(&self, node: NodeId) -> Duration;
     fn is_silent(&self, node: NodeId) -> bool;
-    /// Whether all nodes understand [`super::messages::Arrival`], which older releases lack.
-    fn peers_take_guests(&self) -> bool;
     /// Whether no write of the key has lately reached this node.
     fn is_key_quiet(&self) -> bool;
     /// Whether this node has coordinated the last write of the key.
@@ -47,7 +45,7 @@ pub(super) fn host_of(command: &Command, homes: &[NodeId], known: &impl Knowledg
             let has_no_rival = known.is_key_quiet() || (is_first_far && known.has_written_key_last());
             (has_no_rival && known.may_vote_quickly()).then_some(own)
         }
-        None if is_first_far && known.peers_take_guests() => {
+        None if is_first_far => {
             let answering = (0..homes.len()).filter(|at| !known.is_silent(homes[*at]));
             answering.min_by_key(|at| known.distance(homes[*at])).filter(|nearest| *nearest > 0)
         }

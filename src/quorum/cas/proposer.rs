@@ -110,7 +110,6 @@ pub struct Proposer {
     /// The full replicas to whose version the batch retreats (rule 14). Usually there are none.
     retreat: Nodes,
     interpreter: Interpreter,
-    has_older_releases: bool,
 }
 
 impl Proposer {
@@ -123,11 +122,6 @@ impl Proposer {
     /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Proposer {
         Proposer { interpreter, ..self }
-    }
-
-    /// See [`Draft::for_older_releases`].
-    pub fn for_older_releases(self, has_older_releases: bool) -> Proposer {
-        Proposer { has_older_releases, ..self }
     }
 
     /// How long the commands may take that the step for this event runs. Only a step that makes a draft runs any.
@@ -285,9 +279,8 @@ impl Proposer {
     }
 
     fn draft(&mut self, base: Option<&CasVersion>, plan: &Plan) -> Draft {
-        let mut draft = Draft::with_logging(base, plan.moment, plan.logging)
-            .with_interpreter(self.interpreter)
-            .for_older_releases(self.has_older_releases);
+        let mut draft =
+            Draft::with_logging(base, plan.moment, plan.logging).with_interpreter(self.interpreter);
         let mut first_deferred = self.batch.len();
         let is_retreating = self.is_retreating();
         for pass in [Pass::Releases, Pass::Writes, Pass::Reads] {

@@ -12,7 +12,7 @@ use crate::types::limits::UNRETIRED_ATTEMPTS;
 use crate::types::time::WallMs;
 use crate::version::cas::holder::{AttemptId, Holder, RunBy};
 
-/// An attempt that must not be decided, and the process that has run it. This is a stored format, from level 14 on.
+/// An attempt that must not be decided, and the process that has run it. This is a stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Ban {
     pub attempt: AttemptId,

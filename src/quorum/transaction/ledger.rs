@@ -1,4 +1,4 @@
-//! The record that decides a transaction, and the calls that the machines make. [`Entry`] is a stored format, from level 13 on.
+//! The record that decides a transaction, and the calls that the machines make. [`Entry`] is a stored format.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub type Outcomes = Vec<Option<Outcome>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum State {
-    /// Only a runner below level 14 stores this.
+    /// Only data from below level 14 has this in the ledger.
     Open,
     Committed(Outcomes),
     /// A condition has failed, and repeats are told the same.
@@ -55,7 +55,7 @@ pub struct Entry {
     pub runner: NodeId,
     pub began: WallMs,
     pub timeout: Duration,
-    /// Set in each decision that needs no opening and no finishing. It is 0 in a refusal. This field and the next one need level 14.
+    /// Set in each decision that needs no opening and no finishing. It is 0 in a refusal.
     #[serde(skip)]
     pub commit_stamp: Option<Stamp>,
     /// The attempts that must never be decided.
@@ -197,16 +197,12 @@ impl Call {
         Call::Swap(Swap { replaces: None, entry })
     }
 
-    pub fn opens(&self) -> bool {
-        matches!(self, Call::Swap(swap) if swap.entry.state == State::Open)
-    }
-
     /// Whether a runner tries this call again after a failure, because keys stay held until it succeeds. After a decision that has
-    /// surely not arrived, the runner can drop its holds instead (rule 12), unless it has opened its record.
+    /// surely not arrived, the runner can drop its holds instead (rule 12).
     pub fn is_retried(&self, is_in_doubt: bool) -> bool {
         match self {
             Call::Read => false,
-            Call::Swap(swap) => !self.opens() && (is_in_doubt || swap.entry.commit_stamp.is_none()),
+            Call::Swap(swap) => is_in_doubt || swap.entry.commit_stamp.is_none(),
             Call::Release(..) => true,
         }
     }

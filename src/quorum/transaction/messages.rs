@@ -1,4 +1,4 @@
-//! The plan, the events and the effects of both runners.
+//! The plan, the events and the effects of the runner.
 
 use std::ops::Range;
 

@@ -27,7 +27,7 @@
 //! 10. **An attempt waits for a key only while it holds no greater one.** So there is no deadlock. The first attempt asks all keys at once,
 //!     and does not wait. If it got a key beyond a held one, the next attempt takes them in order. [`rounds`] says which keys it asks together.
 //! 11. **If a hold was sent twice and has met another holder, its attempt ends** ([`messages::HoldState::of`]). Otherwise the first sending
-//!     could take the key again after the release, and be applied twice. From level 14 on, the second one also leaves a receipt that bars it.
+//!     could take the key again after the release, and be applied twice. The second one also leaves a receipt that bars it.
 //! 12. **A runner drops its holds without the ledger, unless its commit may still arrive.** In doubt it needs its own ban first.
 //! 13. **A ban is removed only after the runner's process has said that the attempt is *retired*:** it will send no decision, and each
 //!     one that it has sent was answered at its first sending. Otherwise a commit that was delayed for long finds no ban. The ledger's replicas
@@ -37,13 +37,13 @@
 //! 15. **Each hold tells its key's stamp, and the *commit stamp* is above them all.** The decision stores it, and all written keys and the
 //!     answer get it. So a transaction has one stamp, which is above those of all values that it has read.
 //!
-//! # Below level 14
+//! # Opened records
 //!
-//! Older releases drop a hold whose record is absent. So in a cluster that may have them, the runner first *opens* the record, and its
-//! holds name no runner. The commit replaces exactly the open record, and others *abort* that record instead of a ban. Success is told
-//! after all releases, and a third write *finishes* the record, which may then be purged. Both kinds of attempts can meet in one record.
+//! Data from below level 14 can have half-done transactions whose runner first *opened* the record, and whose
+//! holds name no runner. Others *abort* such a record instead of a ban. After all releases, one more write
+//! *finishes* the record, which may then be purged. Both kinds of attempts can meet in one record.
 //!
-//! [`runner`], [`opening_runner`] and [`finisher`] are the machines, [`ledger`] has the record, and [`bans`] has rule 13.
+//! [`runner`] and [`finisher`] are the machines, [`ledger`] has the record, and [`bans`] has rule 13.
 //! `src/version/cas/draft.rs` takes and releases a hold. `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive
 //! the machines, and `src/node/maintenance/bans.rs` removes bans.
 //!
@@ -61,7 +61,6 @@ pub mod bans;
 pub mod finisher;
 pub mod ledger;
 pub mod messages;
-pub mod opening_runner;
 pub mod passes;
 pub mod rounds;
 pub mod runner;

@@ -1,6 +1,6 @@
 //! Says how a cluster is, in words and as JSON. `quoral status` and the page both use this code, so they can't disagree.
 //!
-//! All of it reads the answer to the gRPC call `Status`. So the command line can also judge a cluster of an older release.
+//! All of it reads the answer to the gRPC call `Status`.
 
 mod failures;
 pub mod json;

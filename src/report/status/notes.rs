@@ -59,16 +59,14 @@ pub fn by_topic(status: &proto::StatusResponse) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// The line for a cluster whose level is below that of a node's release, with what clients can't use until it rises.
+/// The line for a cluster whose level is below that of a node's release.
 fn level_line(status: &proto::StatusResponse) -> String {
     let level = ReleaseLevel::of_wire(status.release_level);
     let newest = ReleaseLevel(status.nodes.iter().map(|node| node.release_level).max().unwrap_or(0));
     if newest <= level {
         return String::new();
     }
-    let lacks = level.gains_at(newest).join(", ");
-    let so = if lacks.is_empty() { lacks } else { format!(", so clients can't use: {lacks}") };
-    format!("the cluster has level {level}, not yet {newest}{so}\n")
+    format!("the cluster has level {level}, not yet {newest}\n")
 }
 
 fn closed_line(status: &proto::StatusResponse, name: &str) -> String {
@@ -385,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_below_that_of_a_node_is_shown_with_what_it_lacks() {
+    fn a_level_below_that_of_a_node_is_shown() {
         let line = |release_level, of_nodes: [u32; 2]| {
             let node = |release_level| proto::NodeStatus { release_level, ..Default::default() };
             level_line(&proto::StatusResponse {
@@ -394,10 +392,6 @@ mod tests {
                 ..Default::default()
             })
         };
-        assert_eq!(
-            line(12, [13, 0]),
-            "the cluster has level 12, not yet 13, so clients can't use: transactions\n"
-        );
         assert_eq!(line(10, [10, 11]), "the cluster has level 10, not yet 11\n");
         assert_eq!([line(7, [7, 7]), line(13, [13, 0]), line(0, [0, 0])], ["", "", ""]);
     }

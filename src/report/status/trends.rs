@@ -1,5 +1,4 @@
-//! What `status` says about backlogs, slowed writes, disks that fill, and the sizes of keyspaces. Nodes of older releases report none
-//! of these, and get no line.
+//! What `status` says about backlogs, slowed writes, disks that fill, and the sizes of keyspaces.
 
 use serde_json::{Value, json};
 

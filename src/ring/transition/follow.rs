@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use super::assignment::Assignment;
-use super::plans::Automation;
 use super::tables::{Owners, Table};
 use crate::ring::layout::{BadMap, ClusterMap};
 use crate::types::ids::NodeId;
@@ -35,9 +34,8 @@ impl ClusterMap {
             return broken("plans: floors of data directories are not known at this level");
         }
         let automation = &self.plans.automation;
-        let is_known = self.level.brings().automation || *automation == Automation::default();
-        if !is_known || !automation.requests.iter().all(|request| self.plans.staged.contains(request)) {
-            return broken("plans: a request that is not staged, or not known at this level");
+        if !automation.requests.iter().all(|request| self.plans.staged.contains(request)) {
+            return broken("plans: a request that is not staged");
         }
         for (keyspace, quorum) in &change.quorums {
             if self.keyspace_by_id(*keyspace).is_none() || !quorum.is_valid(members) {

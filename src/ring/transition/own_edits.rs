@@ -4,12 +4,10 @@ use super::plans::{Cure, StagedChange};
 use super::requests::leave_of;
 use super::staging::{EditError, OwnEdit};
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::Feature;
 
 impl ClusterMap {
     /// The next version of this map, with the edit.
     pub(super) fn with_own_edit(&self, edit: &OwnEdit) -> Result<ClusterMap, EditError> {
-        self.level.require(Feature::Automation)?;
         let mut next = self.next_version()?;
         let earlier = self.plans.automation.cure.as_ref();
         match edit {

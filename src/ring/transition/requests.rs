@@ -3,7 +3,6 @@
 //!
 //! Invariants, which a cluster map checks:
 //! 1. Each request is among the staged changes.
-//! 2. A map below level 15 has no request and no hold.
 
 use std::time::Duration;
 

@@ -21,7 +21,6 @@ use crate::ring::layout::{BadMap, ClusterMap};
 use crate::ring::member::{Member, check_members};
 use crate::ring::placement::{Placement, Wanted, check_weight, place};
 use crate::ring::rank::Rank;
-use crate::ring::release::{Feature, ReleaseLevel};
 use crate::types::error::Invalid;
 use crate::types::ids::{KeyspaceId, MapVersion, NodeId};
 use crate::types::policy::check_name;
@@ -133,7 +132,6 @@ impl ClusterMap {
             }
             ClusterEdit::Request(request) if self.plans.ignores(request) => return Ok(None),
             ClusterEdit::Request(request) => {
-                self.level.require(Feature::Automation)?;
                 self.check_request(request)?;
                 next.stage(request)?;
                 next.plans.automation.requests.insert(request.clone());
@@ -147,7 +145,6 @@ impl ClusterMap {
             }
             ClusterEdit::Hold(Duration::ZERO) if self.plans.automation.hold.is_none() => return Ok(None),
             ClusterEdit::Hold(lasts) => {
-                self.level.require(Feature::Automation)?;
                 next.hold(*lasts);
             }
             ClusterEdit::Clear if self.plans.staged.is_empty() => return Ok(None),
@@ -193,10 +190,8 @@ impl ClusterMap {
                 member.zone.clone_from(zone);
             }
         }
-        if self.level.brings().automation {
-            let longer = self.plans.automation.hold.map_or(Duration::ZERO, |hold| hold.lasts);
-            self.hold(HOLD_AFTER_ABORT.max(longer));
-        }
+        let longer = self.plans.automation.hold.map_or(Duration::ZERO, |hold| hold.lasts);
+        self.hold(HOLD_AFTER_ABORT.max(longer));
         Ok(())
     }
 
@@ -342,9 +337,7 @@ impl ClusterMap {
         }
         let members: Vec<Member> = members.into_values().collect();
         check_members(&members)?;
-        if self.level.brings().map_format > ReleaseLevel::FIRST.brings().map_format {
-            change.former = Former::replaced(&self.layout.members, &members);
-        }
+        change.former = Former::replaced(&self.layout.members, &members);
         next.layout.owners = Owners::Tables(self.layout.owners.to_tables(&self.keyspaces));
         next.replace_members(members);
         next.plans.voteless.extend(&change.added);

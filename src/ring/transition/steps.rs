@@ -141,7 +141,7 @@ impl ClusterMap {
         };
         let staying: Vec<Member> =
             self.layout.members.iter().filter(|member| !goes(member.id)).cloned().collect();
-        let voters = choose_voters(&staying, &self.voters().collect(), self.level);
+        let voters = choose_voters(&staying, &self.voters().collect());
         (staying, voters)
     }
 

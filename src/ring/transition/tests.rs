@@ -308,14 +308,12 @@ fn an_abort_takes_back_replicas_that_some_partitions_have_already() {
 #[test]
 fn an_abort_restores_weights_and_zones() {
     let changes = [StagedChange::Weight(NodeId(1), 3), StagedChange::Zone(NodeId(2), "new".into())];
-    for (level, restores) in [(ReleaseLevel::FIRST, false), (ReleaseLevel::NEWEST, true)] {
-        let before = ClusterMap { level, ..boot(4) };
-        let copying = edit(&stage(&before, changes.clone()), ClusterEdit::Commit(1));
-        let is_changed = |map: &ClusterMap| map.layout.members != before.layout.members;
-        assert!(is_changed(&copying) && is_changed(&run(copying.clone(), &[]).0));
-        let (end, _) = run(edit(&copying, ClusterEdit::Abort), &[]);
-        assert_eq!(is_changed(&end), !restores, "releases of the first level can't read the old ones");
-    }
+    let before = boot(4);
+    let copying = edit(&stage(&before, changes.clone()), ClusterEdit::Commit(1));
+    let is_changed = |map: &ClusterMap| map.layout.members != before.layout.members;
+    assert!(is_changed(&copying) && is_changed(&run(copying.clone(), &[]).0));
+    let (end, _) = run(edit(&copying, ClusterEdit::Abort), &[]);
+    assert!(!is_changed(&end));
 }
 
 #[test]
@@ -387,7 +385,7 @@ fn an_edit_names_the_map_that_it_was_planned_on() {
 #[test]
 fn voters_are_spread_over_the_zones() {
     let members: Vec<Member> = (1..=30).map(member).collect();
-    let voters = choose_voters(&members, &[28, 29, 30].map(NodeId).into(), ReleaseLevel::NEWEST);
+    let voters = choose_voters(&members, &[28, 29, 30].map(NodeId).into());
     let mut zones: BTreeMap<u64, usize> = BTreeMap::new();
     voters.iter().for_each(|id| *zones.entry(id.0 % 3).or_default() += 1);
     assert_eq!(zones.into_values().collect::<Vec<_>>(), [3, 3, 3]);

@@ -78,8 +78,6 @@ pub(super) struct OperationStream {
     /// The part of the stretch that the next pause gets. The first differs between processes, so that their clocks don't all arrive at once.
     next_share: f64,
     gathering: Gathering,
-    /// Whether the other node expects checksums.
-    has_checksums: bool,
 }
 
 /// Ends an [`OperationStream`] when it is dropped.
@@ -99,7 +97,6 @@ impl OperationStream {
         preamble: Box<dyn Fn() -> Preamble + Send>,
         vigil: Arc<Vigil>,
         connection: u64,
-        has_checksums: bool,
     ) -> (OperationStream, StreamGuard) {
         *outbox.lock() = Outbox { connection: Some(connection), ..Outbox::default() };
         let stream = OperationStream {
@@ -111,7 +108,6 @@ impl OperationStream {
             has_greeted: false,
             idle: tokio::time::interval(IDLE),
             gathering: Gathering::default(),
-            has_checksums,
         };
         (stream, StreamGuard(outbox.clone()))
     }
@@ -134,7 +130,7 @@ impl OperationStream {
     }
 
     fn message(&self, Envelope { operations, frame, .. }: Envelope) -> proto::Operations {
-        let checksum = if self.has_checksums { checksum::of_requests(&operations, &frame) } else { 0 };
+        let checksum = checksum::of_requests(&operations, &frame);
         proto::Operations { checksum, frame: frame.into(), ..(self.preamble)().to_wire(operations) }
     }
 }

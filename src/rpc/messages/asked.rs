@@ -14,7 +14,7 @@ use super::peer_request::{AnswerSlot, PeerRefusal, PeerRequest, Reply, VoteReply
 use super::records::{self, Fetch, FetchPage, FindRequest, Store};
 use super::salvage::Salvage;
 use super::status::{AskHints, AskStanding, AskWorkers, Ping, RunRepair};
-use super::tombstones::{self, HoldDead, JudgeDead, PurgeDead};
+use super::tombstones::{self, JudgeDead, PurgeDead};
 use super::top::{AskLargest, AskTop};
 use super::transfer::TransferRecords;
 use super::trees::{CompareLists, CompareNodes, CompareRoots, FetchRecords};
@@ -44,7 +44,6 @@ pub enum Asked {
     TransferRecords(TransferRecords, Reply<TransferRecords>),
     Salvage(Salvage, Reply<Salvage>),
     Copies(AskCopies, Reply<AskCopies>),
-    HoldDead(HoldDead, Reply<HoldDead>),
     JudgeDead(JudgeDead, Reply<JudgeDead>),
     PurgeDead(PurgeDead, Reply<PurgeDead>),
     Hints(Reply<AskHints>),
@@ -115,10 +114,6 @@ impl Asked {
             Ok(AskAcceptor { keyspace, key: key?, motion: motion? })
         };
         match kind {
-            operation::Kind::Offer(_) => {
-                slot.refuse(PeerRefusal::bad_request("offer: must be in the frame"));
-                None
-            }
             operation::Kind::ListConsents(body) => accept(feed::read(&body), slot, Asked::ListConsents),
             operation::Kind::AwaitPuts(_) => accept(Ok(AwaitPuts), slot, |_, reply| Asked::AwaitPuts(reply)),
             operation::Kind::Store(store) => {
@@ -161,9 +156,6 @@ impl Asked {
                 accept(TransferRecords::read(keyspace, wanted), slot, Asked::TransferRecords)
             }
             operation::Kind::AskCopies(asked) => accept(AskCopies::read(asked), slot, Asked::Copies),
-            operation::Kind::HoldDead(dead) => {
-                accept(tombstones::read(keyspace, dead).map(HoldDead), slot, Asked::HoldDead)
-            }
             operation::Kind::JudgeDead(dead) => {
                 accept(tombstones::read(keyspace, dead).map(JudgeDead), slot, Asked::JudgeDead)
             }

@@ -52,7 +52,7 @@ fn read_answer<T: DeserializeOwned>(answer: answer::Kind) -> Option<T> {
 /// The two phases of Paxos.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Motion {
-    /// Asks for a promise. From level 15 on it may name the coordinator's version, and a replica with the same one then omits the
+    /// Asks for a promise. It may name the coordinator's version, and a replica with the same one then omits the
     /// content. Only the ballot travels, so the replica sees that version as an empty one.
     Prepare(CasBallot, Option<Arc<CasVersion>>),
     /// Asks for a vote. The bytes are the version as a record, which is encoded once for all replicas. With terms, it is a quick vote.
@@ -149,7 +149,7 @@ impl PeerRequest for AskAcceptor {
     }
 }
 
-/// Asks a replica for an entry of the annexes that it keeps for a key. It needs level 14.
+/// Asks a replica for an entry of the annexes that it keeps for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AskAnnexes {
     pub keyspace: KeyspaceId,
@@ -182,7 +182,7 @@ impl PeerRequest for AskAnnexes {
     }
 }
 
-/// Asks the node that has run a banned transaction whether its commit can no longer arrive, so that the ban may be removed. It needs level 14.
+/// Asks the node that has run a banned transaction whether its commit can no longer arrive, so that the ban may be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskRunner(pub Ban);
 
@@ -217,7 +217,6 @@ pub struct Propose {
     pub keyspace: KeyspaceId,
     pub key: Key,
     pub command: Command,
-    /// Below level 15 it is always the usual one.
     pub arrival: Arrival,
     pub timeout: Duration,
 }
@@ -252,7 +251,7 @@ impl Propose {
 #[derive(Serialize, Deserialize)]
 struct SentDecision {
     outcome: Result<Outcome, Obstacle>,
-    /// If the result has a reply, that is the value here, because releases since level 9 expect it there. It is empty if the program
+    /// If the result has a reply, that is the value here. It is empty if the program
     /// must be split.
     found: Register,
     ballot: Option<CasBallot>,

@@ -51,7 +51,7 @@ pub struct FetchListed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupMarks(pub BTreeMap<KeyspaceId, WallMs>);
 
-/// Asks a replica of the ledger for its notes (`src/quorum/whole/mod.rs`), from level 14 on.
+/// Asks a replica of the ledger for its notes (`src/quorum/whole/mod.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskNotes {
     pub id: NotesId,

@@ -1,4 +1,4 @@
-//! The peer request that brings keys to the filer of a shard (`src/history/mod.rs`). It needs level 14.
+//! The peer request that brings keys to the filer of a shard (`src/history/mod.rs`).
 
 use serde::{Deserialize, Serialize};
 

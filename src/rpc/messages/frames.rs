@@ -1,4 +1,4 @@
-//! Frames: the offers of puts and the reads of gets, from level 11 on. They are most of what nodes send each other.
+//! Frames: the offers of puts and the reads of gets. They are most of what nodes send each other.
 //!
 //! A message has one frame, in which these requests lie one after the other, encoded with `postcard`. The frame of the answering
 //! message has the votes. All other answers, also refusals, are protobuf messages with the id of their request.

@@ -14,15 +14,13 @@ use crate::version::median::Clocks;
 
 /// The most bytes of a release's name that are kept.
 const RELEASE_BYTES: usize = 32;
-/// Releases before 0.2.0 send and recognize [`HelloRefusal::is_older_copy`] only as these words in the reason.
-pub const IS_OLDER_COPY: &str = "this is an older copy";
 
 /// The greeting of a node, which is its first message on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hello {
     /// The cluster that the greeting node belongs to.
     pub cluster: ClusterId,
-    /// The founding id in its cluster map. Older releases name none.
+    /// The founding id in its cluster map. The first map has none.
     pub founding: Option<FoundingId>,
     /// The id of the greeting node.
     pub node: NodeId,
@@ -84,7 +82,7 @@ impl HelloRefusal {
         HelloRefusal { renew_above: Some(above), ..HelloRefusal::for_now(reason) }
     }
 
-    /// The final refusal of an older copy. The reason must contain [`IS_OLDER_COPY`].
+    /// The final refusal of an older copy.
     pub fn older_copy(reason: impl Into<String>) -> HelloRefusal {
         HelloRefusal { is_older_copy: true, ..HelloRefusal::for_good(reason) }
     }
@@ -121,7 +119,7 @@ pub struct Welcome {
 pub struct Release {
     /// Its level. It is the newest protocol that the node speaks.
     pub level: ReleaseLevel,
-    /// Its name, for people. Empty if the release is so old that it does not tell its name.
+    /// Its name, for people.
     pub name: String,
 }
 
@@ -226,7 +224,7 @@ impl Welcome {
     /// Decodes the answer to a greeting; `None` if it is not valid.
     pub fn read(welcome: proto::HelloResponse) -> Option<Welcome> {
         let refusal = (!welcome.refused.is_empty()).then(|| HelloRefusal {
-            is_older_copy: welcome.older_copy.unwrap_or_else(|| welcome.refused.contains(IS_OLDER_COPY)),
+            is_older_copy: welcome.older_copy.unwrap_or_default(),
             reason: welcome.refused,
             is_final: welcome.r#final,
             is_retired: welcome.retired,

@@ -9,7 +9,6 @@ use crate::types::ids::KeyspaceId;
 /// An hour fits, even with two million requests in each step of each histogram.
 const ANSWER_BYTES: usize = 256 << 10;
 
-/// Nodes of an older release refuse this as a bad request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskHistory {
     /// The number of the first slot that is wanted.

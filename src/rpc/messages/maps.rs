@@ -88,6 +88,12 @@ fn client(channel: Channel) -> PeerClient<Channel> {
 /// Why a call about the cluster map has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
+    /// Rule 4 of `src/ring/release.rs`.
+    #[error(
+        "the cluster has format level {0}, which is too low for a rolling upgrade, and its node runs an older \
+         release. Upgrade all nodes by a full stop: see docs/upgrading.md"
+    )]
+    OldCluster(ReleaseLevel),
     /// The node did not answer in time.
     #[error("no answer")]
     Late,
@@ -123,12 +129,19 @@ pub struct PulledMap {
 /// Fetches the cluster map of another node, if it is newer than the version `have`.
 pub async fn pull_map(channel: Channel, have: MapVersion, within: Duration) -> Result<PulledMap, CallError> {
     let request = proto::PullMapRequest { have_version: have.0, ..Default::default() };
-    let proto::PullMapResponse { map, cluster_name, .. } = pull(channel, request, within).await?;
+    let proto::PullMapResponse { map, cluster_name, release_level, .. } =
+        pull(channel, request, within).await?;
     let map = if map.is_empty() { None } else { Some(ClusterMap::decode(&map)?) };
+    if let Some(map) = &map
+        && map.needs_full_stop(false)
+        && release_level < ReleaseLevel::NEWEST.0
+    {
+        return Err(CallError::OldCluster(map.level));
+    }
     Ok(PulledMap { map, cluster_name })
 }
 
-/// Fetches the map of another node, and what that node says about its own data. Releases below level 7 send only the map.
+/// Fetches the map of another node, and what that node says about its own data.
 pub async fn ask_completeness(
     channel: Channel,
     within: Duration,

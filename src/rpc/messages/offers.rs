@@ -1,4 +1,4 @@
-//! The peer requests of strict `lww` puts (`src/quorum/put/offers.rs`), from level 11 on.
+//! The peer requests of strict `lww` puts (`src/quorum/put/offers.rs`).
 
 use std::time::Duration;
 

@@ -24,11 +24,8 @@ use crate::wire::kv::{request_id, request_id_bytes};
 /// Why a record is sent to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreReason {
-    /// The record is a new write whose stamp may be too low. If the receiving node has a version with a greater stamp, it does not
-    /// store the record. Only nodes below level 11 send this.
-    Write,
     /// The record is a new write, and the receiving node is a home replica. If it has a greater stamp, it only remembers the request id.
-    FinalWrite,
+    Write,
     /// The record is a new write, and the receiving node is a fallback. That node keeps the record as a hint
     /// for this home replica.
     StandIn(NodeId),
@@ -69,7 +66,7 @@ pub enum StoreAnswer {
         /// False if anti-entropy has sent the record, and the node had it already.
         is_new: bool,
     },
-    /// The record is a new write, or is sent by a read, and the node has a version with this greater stamp.
+    /// The record is sent by a read, and the node has a version with this greater stamp.
     Superseded(Stamp),
 }
 
@@ -87,8 +84,6 @@ impl Store {
             StoreReason::StandIn(home)
         } else if store.hinted_at_ms > 0 {
             StoreReason::Hint(WallMs(store.hinted_at_ms))
-        } else if store.fresh && store.final_stamp {
-            StoreReason::FinalWrite
         } else if store.fresh {
             StoreReason::Write
         } else if store.exchange {
@@ -124,9 +119,9 @@ impl PeerRequest for Store {
             ..proto::Store::default()
         };
         match self.reason {
-            StoreReason::Write => store.fresh = true,
-            StoreReason::FinalWrite => {
+            StoreReason::Write => {
                 store.fresh = true;
+                // Without this, release 0.5.0 would answer `Superseded` if it has a greater stamp.
                 store.final_stamp = true;
             }
             StoreReason::StandIn(home) => {
@@ -281,8 +276,6 @@ pub struct FindRequest {
     pub key: Key,
     /// The request id that the client gave to the write.
     pub id: RequestId,
-    /// Whether the node is asked as a witness (`src/quorum/inquiry.rs`).
-    pub as_witness: bool,
     /// The request id is no older than this.
     pub age: Option<Duration>,
 }
@@ -296,13 +289,7 @@ impl FindRequest {
         let id =
             request_id(&find.request_id).map_err(|invalid| PeerRefusal::bad_request(invalid.to_string()))?;
         let id = id.ok_or_else(|| PeerRefusal::bad_request("request_id: is missing"))?;
-        Ok(FindRequest {
-            keyspace,
-            key,
-            id,
-            as_witness: find.as_witness,
-            age: find.age_ms.map(Duration::from_millis),
-        })
+        Ok(FindRequest { keyspace, key, id, age: find.age_ms.map(Duration::from_millis) })
     }
 }
 
@@ -315,8 +302,6 @@ impl PeerRequest for FindRequest {
     fn into_wire(self) -> proto::Operation {
         let find = proto::FindRequest {
             request_id: request_id_bytes(Some(self.id)),
-            as_witness: self.as_witness,
-            own_winner: 0,
             age_ms: self.age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         };
         on_key(self.keyspace, &self.key, operation::Kind::FindRequest(find))
@@ -339,13 +324,13 @@ impl PeerRequest for FindRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPage {
     pub page: PageRequest,
-    /// The digest of the page that the asking node has. An equal page is not sent again, except by an older release.
+    /// The digest of the page that the asking node has. An equal page is not sent again.
     pub have: Option<PageDigest>,
     /// The sum of the Merkle leaf that has this whole page, on the asking node.
     pub leaf_sum: Option<Sum>,
-    /// Which dead rows the page may leave out. It needs level 14.
+    /// Which dead rows the page may leave out.
     pub omission: Option<Omission>,
-    /// Whether the node answers as a fallback, with the hints that it keeps. A release below level 15 refuses that.
+    /// Whether the node answers as a fallback, with the hints that it keeps.
     pub as_fallback: bool,
 }
 

@@ -63,7 +63,6 @@ pub struct AskHints;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnHints {
     pub kept: Vec<KeptHints>,
-    /// `None` from a release below level 15.
     pub report: Option<Report>,
 }
 
@@ -188,7 +187,7 @@ impl PeerRequest for RunRepair {
     }
 }
 
-/// Asks what the background jobs of a node do. Nodes of an older release refuse this as a bad request.
+/// Asks what the background jobs of a node do.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AskWorkers {
     /// The kind of work that is begun first.
@@ -261,30 +260,26 @@ pub struct Standing {
     pub is_disk_full: bool,
     /// The requests of clients that the node has finished since it was started.
     pub finished: Option<FinishedRequests>,
-    /// The reads and the writes of clients that have just failed. `None` from releases below level 14.
+    /// The reads and the writes of clients that have just failed.
     pub failed_reads: Option<RecentFailures>,
     pub failed_writes: Option<RecentFailures>,
-    /// `None` from release 0.1.0.
     pub gaps: Option<Gaps>,
-    /// Where it refuses reads of some keys, because their records are damaged or lost. Empty from release 0.1.0.
+    /// Where it refuses reads of some keys, because their records are damaged or lost.
     pub damaged: Gaps,
     /// Whether the node has lost its disk, and does not vote on the next cluster map.
     pub abstains: bool,
-    /// `None` from releases below level 4.
     pub security: Option<Posture>,
-    /// The nodes to which it has a working link. Empty from releases below level 5.
+    /// The nodes to which it has a working link.
     pub linked: BTreeSet<NodeId>,
-    /// The members to which it can't connect. One that is only silent is in neither list. Empty from releases below level 15.
+    /// The members to which it can't connect. One that is only silent is in neither list.
     pub unreached: BTreeSet<NodeId>,
-    /// `None` from releases below level 14.
     pub trends: Option<Trends>,
-    /// Empty from releases below level 14.
     pub holdings: Holdings,
     /// The logs that lag, each with the age of the node's oldest change that is not filed.
     pub history_lags: BTreeMap<LogId, Duration>,
     /// `None` unless the node watches for dead nodes, and misses exactly one.
     pub testimony: Option<Testimony>,
-    /// The storage engine. Empty from releases below level 15.
+    /// The storage engine.
     pub engine: String,
     /// How its program was built. Empty from releases that do not tell it.
     pub build: String,

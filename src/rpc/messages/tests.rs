@@ -17,7 +17,7 @@ use super::peer_request::{AnswerSlot, PeerRequest, Reason, Reply, Sent, on_key};
 use super::records::{Fetch, FetchAnswer, FetchReason, FindRequest, Store, StoreAnswer, StoreReason};
 use super::records::{FetchPage, PageAnswer};
 use super::status::{AskHints, AskStanding, AskWorkers, OwnHints, RunRepair, Standing};
-use super::tombstones::{DeadRecords, HoldDead, JudgeDead, PurgeDead};
+use super::tombstones::{DeadRecords, JudgeDead, PurgeDead};
 use super::transfer::{TransferRecords, Transferred};
 use super::trees::{
     CompareLists, CompareNodes, CompareRoots, FetchRecords, RootVerdict, RootsCompared, TreeRoot,
@@ -38,7 +38,7 @@ use crate::replica::requests::{RememberedRequest, WriteOutcome};
 use crate::replica::scan::{PageBytes, PageRequest};
 use crate::replica::transfer::TransferPage;
 use crate::ring::automatic::absence::{Gone, Testimony};
-use crate::ring::release::{ReleaseLevel, Spoken};
+use crate::ring::release::Spoken;
 use crate::storage::schema;
 use crate::telemetry::finished::FinishedRequests;
 use crate::telemetry::workers::{Work, WorkReport};
@@ -101,7 +101,6 @@ fn requests_about_records_arrive() {
         RememberedRequest { id, outcome: WriteOutcome { fingerprint: None, stamp: Stamp(5), dot: None } };
     for reason in [
         StoreReason::Write,
-        StoreReason::FinalWrite,
         StoreReason::StandIn(NodeId(4)),
         StoreReason::Hint(WallMs(8)),
         StoreReason::Exchange,
@@ -133,14 +132,10 @@ fn requests_about_records_arrive() {
             assert_travels!(Fetch, Fetch { keyspace: KEYSPACE, key: key(), have, reason }, answer);
         }
     }
+    assert_travels!(FindRequest, FindRequest { keyspace: KEYSPACE, key: key(), id, age: None }, Some(entry));
     assert_travels!(
         FindRequest,
-        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: true, age: None },
-        Some(entry)
-    );
-    assert_travels!(
-        FindRequest,
-        FindRequest { keyspace: KEYSPACE, key: key(), id, as_witness: false, age: Some(Duration::ZERO) },
+        FindRequest { keyspace: KEYSPACE, key: key(), id, age: Some(Duration::ZERO) },
         None
     );
     let bounds = [Bound::Unbounded, Bound::Included(vec![1]), Bound::Excluded(vec![2])];
@@ -231,7 +226,6 @@ fn requests_about_dead_records_arrive() {
     let storage_key = schema::record_key(TREE.partition, TREE.keyspace, &key());
     let doomed = DeadRecord { storage_key, digest: Digest([1; 16]), listed_at: WallMs(7) };
     let dead = DeadRecords { tree: TREE, records: vec![doomed; 10] };
-    assert_travels!(HoldDead, HoldDead(dead.clone()), BTreeSet::from([0, 8, 9]));
     let verdicts = [Verdict::Lacks, Verdict::Late, Verdict::Agrees, Verdict::Voted, Verdict::Lacks].repeat(2);
     assert_travels!(JudgeDead, JudgeDead(dead.clone()), Some(verdicts.clone()));
     assert_travels!(JudgeDead, JudgeDead(dead.clone()), None::<Vec<Verdict>>);
@@ -428,11 +422,6 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
         spoken: Spoken::OWN,
     };
     assert_eq!(Hello::read(&hello.to_wire()), Ok(hello));
-    assert_eq!(hello.to_wire().protocol_version, 1, "releases of level 1 refuse any other number");
-    // Releases of level 1 do not name their level.
-    let older = proto::HelloRequest { release_level: 0, ..hello.to_wire() };
-    let first = Spoken { oldest: ReleaseLevel::FIRST, newest: ReleaseLevel::FIRST };
-    assert_eq!(Hello::read(&older), Ok(Hello { spoken: first, ..hello }));
     let bad = proto::HelloRequest { disk_id: "x".into(), ..hello.to_wire() };
     let refusal = Hello::read(&bad).expect_err("no disk id");
     assert!(refusal.reason.starts_with("disk_id: ") && !refusal.is_final, "{refusal:?}");
@@ -453,8 +442,6 @@ fn a_greeting_arrives_and_one_that_makes_no_sense_is_refused() {
             redis_address: "db1:6379".into(),
             greeting: Some(hello),
         };
-        let of_older_node = proto::HelloResponse { older_copy: None, ..welcome.clone().to_wire() };
-        assert_eq!(Welcome::read(of_older_node).as_ref(), Some(&welcome));
         assert_eq!(Welcome::read(welcome.clone().to_wire()), Some(welcome));
     }
 }
@@ -480,12 +467,7 @@ fn a_request_that_makes_no_sense_is_refused_with_its_field() {
         (operation::Kind::Store(bad_home), "stand_in_for: "),
         (operation::Kind::Store(bad_entry), "remember: "),
         (
-            operation::Kind::FindRequest(proto::FindRequest {
-                request_id: vec![1].into(),
-                as_witness: false,
-                own_winner: 0,
-                age_ms: None,
-            }),
+            operation::Kind::FindRequest(proto::FindRequest { request_id: vec![1].into(), age_ms: None }),
             "request_id: ",
         ),
         (operation::Kind::Page(proto::FetchPage { partition: 1 << 16, ..Default::default() }), "partition: "),

@@ -1,9 +1,7 @@
 //! Peer requests about dead records (see `src/tombstone/mod.rs`): a leader asks whether a node agrees
 //! to their purge, and then asks it to purge them.
 
-use std::collections::BTreeSet;
-
-use super::peer_request::{PeerRefusal, PeerRequest, is_in_mask, mask, on_keyspace};
+use super::peer_request::{PeerRefusal, PeerRequest, on_keyspace};
 use super::records::partition;
 use crate::proto::{self, answer, operation};
 use crate::storage::schema;
@@ -65,7 +63,7 @@ impl DeadRecords {
     }
 }
 
-/// Asks whether a node agrees that these records are purged. It needs level 14.
+/// Asks whether a node agrees that these records are purged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JudgeDead(pub DeadRecords);
 
@@ -98,38 +96,6 @@ impl PeerRequest for JudgeDead {
                 .map(|byte| VERDICTS.get(usize::from(*byte)).copied())
                 .collect::<Option<_>>()
                 .map(Some),
-            _ => None,
-        }
-    }
-}
-
-/// Asks which of these records a node has in exactly the same state, on stable storage. Only leaders below level 14 send it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HoldDead(pub DeadRecords);
-
-impl PeerRequest for HoldDead {
-    /// The records that the node has, by their positions in the request.
-    type Answer = BTreeSet<usize>;
-    /// The number of records in the request.
-    type Context = usize;
-
-    fn context(&self) -> usize {
-        self.0.records.len()
-    }
-
-    fn into_wire(self) -> proto::Operation {
-        on_keyspace(self.0.tree.keyspace, operation::Kind::HoldDead(self.0.into_wire()))
-    }
-
-    fn write_answer(count: usize, held: BTreeSet<usize>) -> answer::Kind {
-        let is_asked = held.last().is_none_or(|last| *last < count);
-        assert!(is_asked, "a node confirms a tombstone that it was not asked about");
-        answer::Kind::HeldDead(mask(count, |at| held.contains(&at)))
-    }
-
-    fn read_answer(count: usize, answer: answer::Kind) -> Option<BTreeSet<usize>> {
-        match answer {
-            answer::Kind::HeldDead(mask) => Some((0..count).filter(|at| is_in_mask(&mask, *at)).collect()),
             _ => None,
         }
     }

@@ -9,7 +9,6 @@ use crate::telemetry::top::report::Report;
 use crate::types::ids::KeyspaceId;
 use crate::types::limits::TOP_REPORT_BYTES;
 
-/// A node of an older release refuses this as a bad request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskTop;
 
@@ -33,7 +32,6 @@ impl PeerRequest for AskTop {
     }
 }
 
-/// A node below level 15 refuses this as a bad request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AskLargest;
 

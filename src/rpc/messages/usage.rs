@@ -15,7 +15,7 @@ use crate::types::ids::{KeyspaceId, TreeId};
 use crate::types::limits::MESSAGE_BYTES_MAX;
 use crate::types::sizes::Size;
 
-/// Asks how many bytes a node has of these keyspaces. It needs level 15.
+/// Asks how many bytes a node has of these keyspaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskUsage(pub Vec<KeyspaceId>);
 

@@ -20,10 +20,6 @@ impl<E: Engine + ?Sized> Logged<E> {
 }
 
 impl<E: Engine + ?Sized> Upkeep for Logged<E> {
-    fn allow_new_format(&self) {
-        self.behind().allow_new_format();
-    }
-
     fn allow_companions(&self, head_of: HeadOf) {
         self.behind().allow_companions(head_of);
     }

@@ -84,7 +84,7 @@ impl Compaction {
         let snapshot = tree.snapshot();
         let runs: Vec<_> = snapshot.newest_first().take_while(|(id, _)| *id >= target).collect();
         if self.jobs.is_empty() && !runs.is_empty() {
-            let runs = oldest_within(&runs, disk.room_for_merge()?, tree.folder.is_new_format());
+            let runs = oldest_within(&runs, disk.room_for_merge()?);
             self.jobs.push(Job::new(runs, None, disk)?);
         }
         Ok(())
@@ -93,19 +93,16 @@ impl Compaction {
     /// Begins the merge that is due, if there is one.
     pub fn begin(&mut self, tree: &Tree, disk: &Disk, last_reason: Reason) -> Result<(), StorageError> {
         let snapshot = tree.snapshot();
-        let may_cut = tree.folder.is_new_format();
         let runs = newer_than(self.jobs.last(), &snapshot);
         if let Some(count) = shape(&runs, self.jobs.last(), disk).choose(last_reason) {
-            let runs = oldest_within(&runs[..count], disk.room_for_merge()?, may_cut);
+            let runs = oldest_within(&runs[..count], disk.room_for_merge()?);
             self.jobs.push(Job::new(runs, None, disk)?);
         } else if let Some(span) = self.in_the_way.take() {
             let all = newer_than(None, &snapshot);
-            if !may_cut && self.jobs.is_empty() && !all.is_empty() {
-                self.jobs.push(Job::new(oldest_within(&all, disk.room_for_merge()?, false), None, disk)?);
-            } else if may_cut && self.jobs.len() < WIDTH && !all.is_empty() {
+            if self.jobs.len() < WIDTH && !all.is_empty() {
                 self.jobs.push(Job::new(&all, Some(span), disk)?);
             }
-        } else if let Some(oldest) = runs.last().filter(|_| may_cut && self.jobs.is_empty())
+        } else if let Some(oldest) = runs.last().filter(|_| self.jobs.is_empty())
             && oldest.1.tables.len() > SMALL_TABLES_MAX
         {
             let small = disk.table_bytes(oldest.1.size.raw_bytes)? / 4;
@@ -139,8 +136,8 @@ fn shape(runs: &[(u64, &Run)], job: Option<&Job>, disk: &Disk) -> Shape {
 }
 
 /// The oldest of the runs whose merge stores at most `bytes` bytes of the newer ones twice, but at least two.
-fn oldest_within<'a, 'b>(runs: &'a [(u64, &'b Run)], bytes: u64, may_cut: bool) -> &'a [(u64, &'b Run)] {
-    let twice = |(_, run): &(u64, &Run)| if may_cut { run.largest_file } else { run.file_bytes };
+fn oldest_within<'a, 'b>(runs: &'a [(u64, &'b Run)], bytes: u64) -> &'a [(u64, &'b Run)] {
+    let twice = |(_, run): &(u64, &Run)| run.largest_file;
     let fits = |first: &usize| runs[*first..runs.len() - 1].iter().map(twice).sum::<u64>() <= bytes;
     let last_two = runs.len().saturating_sub(2);
     &runs[(0..last_two).find(fits).unwrap_or(last_two)..]

@@ -38,7 +38,7 @@ impl Edit {
         self.splice(id, end..end, tables.into_iter().collect());
     }
 
-    pub fn splice(&mut self, id: u64, at: Range<usize>, new: Vec<Table>) {
+    fn splice(&mut self, id: u64, at: Range<usize>, new: Vec<Table>) {
         let run = self.next.run(id);
         let identity = |table: &Table| Arc::as_ptr(&table.span);
         if run.tables[at.clone()].iter().map(identity).eq(new.iter().map(identity)) {

@@ -59,7 +59,7 @@ impl Lsm {
             new.push((key, value));
         }
         assert!(new.is_sorted_by(|(left, _), (right, _)| left < right), "a table must be sorted");
-        if bytes < TABLE_BYTES_MIN || !self.disk.has_room_for_extras() || !self.tree.folder.is_new_format() {
+        if bytes < TABLE_BYTES_MIN || !self.disk.has_room_for_extras() {
             return None;
         }
         let span = Span::through(new.first()?.0, new.last()?.0);

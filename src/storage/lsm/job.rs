@@ -19,7 +19,6 @@
 
 use std::ops::RangeInclusive;
 
-use super::edit::Edit;
 use super::format::{Item, Kind, Walk};
 use super::merge::Merge;
 use super::plan::{Size, weight};
@@ -71,18 +70,15 @@ impl Job {
     ) -> Result<CompactionStep, StorageError> {
         let snapshot = tree.snapshot();
         let into = *self.runs.start();
-        let may_cut = tree.folder.is_new_format();
         let step = Step {
             newer: snapshot.newest_first().filter(|(id, _)| *id > into && self.runs.contains(id)).collect(),
             into,
             target: &snapshot.run(into),
             is_oldest: snapshot.newest_first().all(|(id, _)| id >= into),
-            // Older releases read a whole table into memory when they merge it.
-            table_bytes: if may_cut { self.table_bytes } else { disk.unit },
+            table_bytes: self.table_bytes,
             snapshot: &snapshot,
-            may_cut,
         };
-        let threads = if must_hurry && may_cut { disk.threads_with_room(step.room_for_range())? } else { 1 };
+        let threads = if must_hurry { disk.threads_with_room(step.room_for_range())? } else { 1 };
         ranges::divide(&mut self.rest, &step.runs().collect::<Vec<_>>(), threads, step.table_bytes)?;
         let mut spans = Vec::new();
         for range in self.rest.iter().take(threads) {
@@ -99,8 +95,8 @@ impl Job {
                     if span.from < to {
                         edit.replace(into, &Span { from: span.from.clone(), to: to.clone() }, tables);
                     }
-                    let is_over = to >= range.to;
-                    step.cut_newer(edit, &Span { from: range.from.clone(), to }, is_over);
+                    let merged = Span { from: range.from.clone(), to };
+                    step.newer.iter().rev().for_each(|(id, _)| edit.replace(*id, &merged, None));
                 }
             })?;
             Ok((ends, written))
@@ -131,7 +127,6 @@ struct Step<'a> {
     target: &'a Run,
     is_oldest: bool,
     table_bytes: u64,
-    may_cut: bool,
 }
 
 impl Step<'_> {
@@ -163,62 +158,35 @@ impl Step<'_> {
     /// Merges the first part of `span`. Returns its tables, and the key at which the rest begins.
     fn write(&self, tree: &Tree, span: &Span) -> Result<(Vec<Table>, Vec<u8>), StorageError> {
         let mut merge = Merge::new(self.runs().map(|run| run.read(span)), false);
-        let mut tables = Vec::new();
         // To end with a table of the target lets the next step skip tables. That is worth a smaller table.
-        let mut least_bytes = self.table_bytes / 2;
-        loop {
-            let mut last = None;
-            let mut bytes = 0;
-            merge.read_bytes = 0;
-            let mut next = || {
-                while last.is_none()
-                    && let Some(item) = merge.next()?
+        let least_bytes = self.table_bytes / 2;
+        let mut last = None;
+        let mut bytes = 0;
+        let mut next = || {
+            while last.is_none()
+                && let Some(item) = merge.next()?
+            {
+                let is_bottom = self.is_oldest && self.snapshot.lost_at(item.key()).next().is_none();
+                let is_kept = !item.is_delete() || self.snapshot.may_have_below(self.into, item.key());
+                bytes += if is_kept { item.bytes() } else { 0 };
+                if bytes >= self.table_bytes
+                    || merge.read_bytes >= READ_TIMES * self.table_bytes
+                    || (bytes >= least_bytes && self.ends_table(item.key()))
                 {
-                    let is_bottom = self.is_oldest && self.snapshot.lost_at(item.key()).next().is_none();
-                    let is_kept = !item.is_delete() || self.snapshot.may_have_below(self.into, item.key());
-                    bytes += if is_kept { item.bytes() } else { 0 };
-                    if bytes >= self.table_bytes
-                        || merge.read_bytes >= READ_TIMES * self.table_bytes
-                        || (bytes >= least_bytes && self.ends_table(item.key()) == Some(true))
-                    {
-                        last = Some(item.key().to_vec());
-                    }
-                    if is_kept {
-                        return Ok(Some(if is_bottom { item.without_generation() } else { item }));
-                    }
+                    last = Some(item.key().to_vec());
                 }
-                Ok(None)
-            };
-            tables.extend(Table::write(
-                &tree.folder,
-                std::iter::from_fn(|| next().transpose()),
-                Kind::Merged,
-            )?);
-            match last {
-                Some(last) if !self.may_cut && self.ends_table(&last) == Some(false) => least_bytes = 0,
-                Some(last) => return Ok((tables, successor(&last))),
-                None => return Ok((tables, span.to.clone())),
+                if is_kept {
+                    return Ok(Some(if is_bottom { item.without_generation() } else { item }));
+                }
             }
-        }
+            Ok(None)
+        };
+        let table = Table::write(&tree.folder, std::iter::from_fn(|| next().transpose()), Kind::Merged)?;
+        Ok((Vec::from_iter(table), last.map_or_else(|| span.to.clone(), |last| successor(&last))))
     }
 
-    /// Whether `key` is the last one of its table in the target; `None` if it lies in no table.
-    fn ends_table(&self, key: &[u8]) -> Option<bool> {
-        self.target.table_for(key).map(|table| table.span.to.strip_suffix(&[0]) == Some(key))
-    }
-
-    fn cut_newer(&self, edit: &mut Edit, merged: &Span, is_over: bool) {
-        for (age, (id, run)) in self.newer.iter().rev().enumerate() {
-            if self.may_cut {
-                edit.replace(*id, merged, None);
-            } else if is_over || age == 0 {
-                // Only the oldest of them may lose tables before the end. The others must still hide what is left of it.
-                edit.splice(
-                    *id,
-                    0..run.tables.partition_point(|table| table.span.to <= merged.to),
-                    Vec::new(),
-                );
-            }
-        }
+    /// Whether `key` is the last one of a table in the target.
+    fn ends_table(&self, key: &[u8]) -> bool {
+        self.target.table_for(key).is_some_and(|table| table.span.to.strip_suffix(&[0]) == Some(key))
     }
 }

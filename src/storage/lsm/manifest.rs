@@ -12,7 +12,6 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -80,7 +79,6 @@ impl Manifest {
             let old: OldManifest = decode(&folder.path, NAME, &body)?;
             return Ok(Some((Manifest::default(), old.open(folder)?)));
         }
-        folder.is_new_format.store(true, Ordering::Release);
         let manifest: Manifest = decode(&folder.path, NAME, &body)?;
         folder.note_used(manifest.checkpoint.unwrap_or(0));
         let snapshot = manifest.replay(folder)?;
@@ -127,10 +125,6 @@ impl Manifest {
         next: &Snapshot,
         splices: Vec<Splice>,
     ) -> Result<Manifest, StorageError> {
-        if !folder.is_new_format() {
-            write(&folder.path.join(NEXT_NAME), NAME, &(OLD_FORMAT, OldManifest::of(next)))?;
-            return Ok(Manifest::default());
-        }
         let mut new = Manifest { lost: stored(&next.lost), log_start: next.log_start, ..self.clone() };
         new.splices.extend(splices);
         if new.checkpoint.is_none() || new.is_large() {

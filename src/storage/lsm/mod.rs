@@ -23,7 +23,7 @@
 //! in small steps, and it does not check its manifest. That would mean long pauses, and trouble with full disks and
 //! damaged files.
 //!
-//! Caveat: only one merge makes a step at a time. Blobs, bulk writes and the old format are written by one thread.
+//! Caveat: only one merge makes a step at a time. Blobs and bulk writes are written by one thread.
 //!
 //! Why `fjall` 3.1.13 as a whole is not used:
 //!
@@ -219,23 +219,19 @@ impl Lsm {
         let folder = &self.tree.folder;
         let run = folder.new_id();
         let prefix = run.to_be_bytes();
-        let is_new_format = folder.is_new_format();
-        // An older release would go on with generation 0, so that its items would seem older than these.
-        let generation = if is_new_format { run } else { 0 };
-        let blob_of = |entry| blob_of(entry).filter(|_| is_new_format);
         let blobs = entries.iter().filter_map(|entry| {
             let content = Content::Value(blob_of(entry)?);
             Some(Ok(Item::new(&[&prefix, entry.key()].concat(), content, 0)))
         });
         let item = |entry: &Entry| {
             let inline = entry.value().map_or(Content::Deleted, Content::Value);
-            let is_blob = is_new_format && blobs::blob_of(entry).is_some();
-            Ok(Item::new(entry.key(), if is_blob { Content::Blob(&prefix) } else { inline }, generation))
+            let is_blob = blob_of(entry).is_some();
+            Ok(Item::new(entry.key(), if is_blob { Content::Blob(&prefix) } else { inline }, run))
         };
         let blobs = Table::write(folder, blobs, Kind::Blobs)?;
         let spans = bulk::spans(&self.tree.snapshot(), entries, self.piece_bytes);
         // Stretches copy some old items too, and must not take the room that the fresh table needs.
-        let may_merge = is_new_format && !spans.is_empty() && self.disk.room()?.has(2 * bytes_of(entries));
+        let may_merge = !spans.is_empty() && self.disk.room()?.has(2 * bytes_of(entries));
         let no_merge = may_merge.then(|| self.compaction.try_lock_for(MERGE_WAIT));
         let no_merge = no_merge.flatten().filter(|compaction| !compaction.is_trimming());
         let write = |span: &Span| {
@@ -244,7 +240,7 @@ impl Lsm {
         };
         let stretches: Vec<Stretch> = spans.iter().filter(|_| no_merge.is_some()).filter_map(write).collect();
         let is_fresh = |entry: &Entry| !stretches.iter().any(|stretch| stretch.span.contains(entry.key()));
-        let ranges = if is_new_format { self.ranges_of(entries, is_fresh)? } else { vec![entries] };
+        let ranges = self.ranges_of(entries, is_fresh)?;
         let tables = threads::write_each(&ranges, |range| {
             Table::write(folder, range.iter().filter(|entry| is_fresh(entry)).map(item), Kind::Fresh)
         })?;

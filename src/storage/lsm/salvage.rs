@@ -4,7 +4,6 @@
 //! next header would be unsafe, because a client's value can look like a block.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
@@ -35,8 +34,6 @@ pub(super) fn salvage(
             let lost = lost.iter().filter_map(|span| table.span.within(span.bounds()));
             let lost: Vec<Table> =
                 lost.map(|span| Table { span: Arc::new(span), ..(*table).clone() }).collect();
-            // The old format has no lost spans, and older releases could not heal this directory anyway.
-            tree.folder.is_new_format.fetch_or(!lost.is_empty(), Ordering::AcqRel);
             tree.change(|edit| {
                 edit.replace(*run, &table.span, copy);
                 edit.next.lost.extend(lost);

@@ -27,10 +27,6 @@ use crate::storage::{KeyValue, Write};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-fn open(dir: &Path) -> Result<Lsm, StorageError> {
-    open_as_it_is(dir).inspect(Lsm::allow_new_format)
-}
-
 /// It is in memory if possible, because the syncs of thousands of tables would take minutes.
 fn memory_folder() -> tempfile::TempDir {
     let make = |parent: &Path| tempfile::tempdir_in(parent.canonicalize()?);
@@ -64,7 +60,7 @@ fn noise(random: &mut StdRng, bytes: usize) -> Vec<u8> {
     noise
 }
 
-fn open_as_it_is(dir: &Path) -> Result<Lsm, StorageError> {
+fn open(dir: &Path) -> Result<Lsm, StorageError> {
     let mut engine = Lsm::open(dir, 1 << 20, 16)?;
     engine.disk.unit = 2_000;
     Ok(engine)
@@ -188,16 +184,13 @@ fn follow_model(seed: u64, rounds: usize, threads: usize) {
     const KEYS: u32 = 1_500;
     println!("seed {seed}");
     let dir = tempfile::tempdir().expect("a directory");
-    let mut engine = open_as_it_is(dir.path()).expect("opened");
+    let mut engine = open(dir.path()).expect("opened");
     let mut model = Model::new();
     let random = &mut StdRng::seed_from_u64(seed);
     add(&engine, &mut model, values(0..KEYS, 0));
     let mut steps_with_cuts = 0;
     let mut steps_with_ranges = 0;
     for round in 0..rounds as u32 {
-        if seed.is_multiple_of(2) || round as usize >= rounds / 2 {
-            engine.allow_new_format();
-        }
         engine.piece_bytes = if round % 4 == 0 { 20 } else { PIECE_BYTES };
         engine.disk.threads = if round % 5 == 0 { 1 } else { threads };
         let first = random.random_range(0..KEYS);
@@ -206,7 +199,7 @@ fn follow_model(seed: u64, rounds: usize, threads: usize) {
         match random.random_range(0..60) {
             0 => {
                 drop(engine);
-                engine = open_as_it_is(dir.path()).expect("opened again");
+                engine = open(dir.path()).expect("opened again");
             }
             1 => {
                 // Trimming begins when a merge has failed halfway.

@@ -68,18 +68,13 @@ impl Lsm {
 }
 
 impl Upkeep for Lsm {
-    fn allow_new_format(&self) {
-        self.tree.folder.is_new_format.store(true, Ordering::Release);
-    }
-
     fn allow_companions(&self, head_of: HeadOf) {
         self.companions.head_of.get_or_init(|| head_of);
     }
 
     fn drop_spans(&self, spans: &[Span]) -> Result<bool, StorageError> {
-        let may_cut = self.tree.folder.is_new_format();
-        if spans.is_empty() || !may_cut {
-            return Ok(may_cut);
+        if spans.is_empty() {
+            return Ok(true);
         }
         let mut compaction = self.compaction.lock();
         let runs: Vec<u64> = self.tree.snapshot().newest_first().map(|(id, _)| id).collect();

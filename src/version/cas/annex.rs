@@ -37,7 +37,7 @@ impl Topic {
     }
 }
 
-/// Nodes send this type to each other from level 14 on.
+/// Nodes send this type to each other.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Annex {
     /// The results with a long reply or a touched value. A lookup finds each by its field `outcome`.

@@ -33,7 +33,7 @@ pub enum Precondition {
     Stamp(Stamp),
     /// Exactly these bytes.
     Value(Bytes),
-    /// A value or a tombstone with this stamp. It needs level 13.
+    /// A value or a tombstone with this stamp.
     Unchanged(Stamp),
 }
 
@@ -90,15 +90,15 @@ pub enum Mutation {
     Add(Addition),
     /// Puts the value that is there.
     Touch,
-    /// A touch whose result has the value. It needs level 8.
+    /// A touch whose result has the value.
     GetAndTouch,
-    /// A put of an encoded collection. It needs level 9.
+    /// A put of an encoded collection.
     PutTyped(ValueKind, Bytes),
-    /// Redis commands. The write's time to live applies only if they leave a value without one. It needs level 9.
+    /// Redis commands. The write's time to live applies only if they leave a value without one.
     Redis(Arc<Program>),
-    /// A write to an item of a DynamoDB table. It needs level 12.
+    /// A write to an item of a DynamoDB table.
     Item(Arc<ItemWrite>),
-    /// Leaves the key as it is. This and the next two are for transactions, and need level 13.
+    /// Leaves the key as it is. This and the next two are for transactions.
     Check,
     /// A check whose result has the value.
     Get,
@@ -215,14 +215,17 @@ pub enum Command {
     Read,
     /// Plain puts and deletes too.
     Write(CasWrite),
-    /// Judges a write. If it would take effect, the key is held, and the effect waits for the release. It needs level 13.
+    /// Judges a write. If it would take effect, the key is held, and the effect waits for the release.
     /// A second one of the same holder replaces the effect.
-    Hold { write: CasWrite, holder: Holder, waits: bool },
-    /// It needs level 13.
+    Hold {
+        write: CasWrite,
+        holder: Holder,
+        waits: bool,
+    },
     Release(Release),
-    /// Step 1 of `retry.rs`. Its outcome is that of an earlier attempt, or [`Obstacle::Forgotten`]. It needs level 14.
+    /// Step 1 of `retry.rs`. Its outcome is that of an earlier attempt, or [`Obstacle::Forgotten`].
     Recall(RequestId),
-    /// Its result has the register with the rest of the outbox, and with the hold. It needs level 14.
+    /// Its result has the register with the rest of the outbox, and with the hold.
     Trim(Trim),
 }
 

@@ -59,7 +59,6 @@ pub struct Draft {
     decoded: Decoded,
     receipts: Receipts,
     annex: Annex,
-    has_older_releases: bool,
     /// The log that gets the changes. The outbox of `register` belongs to it.
     log: Option<LogId>,
     date: Date,
@@ -91,7 +90,6 @@ impl Draft {
             decoded: Decoded::default(),
             receipts: receipts.next(now.mono),
             annex: Annex::default(),
-            has_older_releases: false,
             log,
             date: Date::new(now.wall.believed, logging.is_in_doubt),
             now,
@@ -108,12 +106,6 @@ impl Draft {
     /// Sets the Lua interpreter. Without one, each script fails.
     pub fn with_interpreter(self, interpreter: Interpreter) -> Draft {
         Draft { interpreter, ..self }
-    }
-
-    /// Must be set below level 14. An older node would pass the checksum in the outcome of a get-and-touch to its client, as a sum.
-    /// And it expects that receipts are dropped in their order.
-    pub fn for_older_releases(self, has_older_releases: bool) -> Draft {
-        Draft { has_older_releases, ..self }
     }
 
     /// Carries out one command. See [`Receipts::find`] for `sent_in`.
@@ -228,8 +220,7 @@ impl Draft {
             Footing::TakenOver => CAS_RECEIPTS_IN_DOUBT,
             Footing::Undecided => CAS_RECEIPTS_UNDECIDED,
         };
-        let now = if self.has_older_releases { WallMs(0) } else { self.now.wall.earliest };
-        let dropped = self.receipts.trim_at(now, count, CAS_RECEIPT_VERSIONS);
+        let dropped = self.receipts.trim_at(self.now.wall.earliest, count, CAS_RECEIPT_VERSIONS);
         let mut annex = std::mem::take(&mut self.annex);
         if footing != Footing::Undecided {
             annex.outcomes = dropped;
@@ -360,7 +351,7 @@ impl Draft {
             }
             (Mutation::GetAndTouch, Some(value)) => {
                 // Two coordinators can give this write the same stamp on different values. Their annexes must not be mixed up.
-                let sum = if self.has_older_releases { 0 } else { i64::from_be_bytes(hash::of(value)) };
+                let sum = i64::from_be_bytes(hash::of(value));
                 let stamp = self.set_typed(self.register.kind, Payload::Value(value.clone()), anew);
                 return Outcome::Applied { stamp, sum };
             }

@@ -1,4 +1,4 @@
-//! The names by which a key knows the transaction that holds it. They are a stored format, from level 13 on.
+//! The names by which a key knows the transaction that holds it. They are a stored format.
 
 use std::fmt;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub struct RunBy {
 pub struct Holder {
     pub token: Token,
     pub attempt: AttemptId,
-    /// It needs level 14. `None` in a release, and in the holds of an attempt that has opened its record first.
+    /// `None` in a release, and in the holds of an attempt that has opened its record first.
     pub run_by: Option<RunBy>,
 }
 
@@ -99,7 +99,7 @@ pub enum Fate {
     Dropped,
     /// It keeps the stamp that it got with the hold.
     Applied,
-    /// It gets the commit stamp. This needs level 14.
+    /// It gets the commit stamp.
     AppliedAt(Stamp),
 }
 

@@ -1,5 +1,5 @@
 //! The changes of a key that are not yet in its keyspace's history. They are part of the register, so each is decided together with
-//! its value, and goes wherever that goes. The types are a stored format, from level 14 on. `version.rs` reads and changes
+//! its value, and goes wherever that goes. The types are a stored format. `version.rs` reads and changes
 //! the outbox of a register.
 //!
 //! Invariants:
@@ -58,7 +58,7 @@ pub enum Origin {
 
 /// The time of a change by the clock of its coordinator. Unlike a stamp, it can go back.
 ///
-/// From level 15 on, the highest bit says that the coordinator was in doubt about the time. So the doubt is decided together with the
+/// The highest bit says that the coordinator was in doubt about the time. So the doubt is decided together with the
 /// change, and no crash can lose it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Date(u64);

@@ -16,7 +16,7 @@
 //!    holds for the first attempt of an AWS SDK after `ANNEX_LIFE`, unless it is among the latest `CAS_SDK_RECEIPTS` of these.
 //! 6. The retries of AWS SDKs (`retry.rs`) pin receipts too, but only the latest `CAS_RETRIES` stay pinned, and they don't count in
 //!    rule 2. So they are never refused, and cause no refusal of another write. Older ones are dropped by rules 1 and 4.
-//! 7. Two calls of an SDK can have the same hash, as after a fork. So from level 15 on, an attempt that is surely the first has its
+//! 7. Two calls of an SDK can have the same hash, as after a fork. So an attempt that is surely the first has its
 //!    *own id*, which ends with a random number. All others have the *shared id*, which is the same at each level. An own id and the
 //!    shared one find each other's receipts, but two own ids don't.
 //!
@@ -227,7 +227,7 @@ pub enum Obstacle {
     TooManyPinned,
     /// A transaction holds the key.
     Held(Holder),
-    /// The key's earlier changes must first go into this log. It needs level 14.
+    /// The key's earlier changes must first go into this log.
     OutboxFull(LogId),
 }
 

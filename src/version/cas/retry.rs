@@ -1,4 +1,4 @@
-//! How the retry of an AWS SDK takes effect once. It needs level 14.
+//! How the retry of an AWS SDK takes effect once.
 //!
 //! All attempts of a call have the same hash, but it does not say when the first one was sent. So rule 1 of the receipts would refuse
 //! each retry on a busy key. Instead the first attempt is an ordinary timed one, and a retry takes three steps:

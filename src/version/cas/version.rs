@@ -1,4 +1,4 @@
-//! The only version of a `cas` record. Its fields are a stored format, from level 5 on.
+//! The only version of a `cas` record. Its fields are a stored format.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub struct Register {
     pub outbox: Option<Arc<Outbox>>,
 }
 
-/// The claim of a transaction on a key (`src/quorum/transaction/mod.rs`). It needs level 13.
+/// The claim of a transaction on a key (`src/quorum/transaction/mod.rs`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Hold {
     pub holder: Holder,
@@ -93,7 +93,6 @@ enum Tail {
     Lasting,
     Expiring(WallMs),
     Held(Option<WallMs>, Arc<Hold>),
-    /// It needs level 14.
     Unfiled(Option<WallMs>, Option<Arc<Hold>>, Arc<Outbox>),
 }
 

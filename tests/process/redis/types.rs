@@ -1,14 +1,11 @@
 //! Each type of Redis, with its time to live, goes through `dump` and `load`, `watch`, and backups.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use super::{Resp, create, start};
 use crate::backup::format::fixture;
 use crate::backup::place::Place;
-use crate::cluster::{Cluster, said};
-use crate::releases::{LEVEL_7, binary_of};
+use crate::cluster::Cluster;
 
 /// Each key has the name of its type.
 const TYPES: [&str; 5] = ["hash", "list", "set", "string", "zset"];
@@ -100,33 +97,4 @@ fn the_command_line_takes_no_collection_for_a_string() {
     place.variables.remove("QUORAL_ENDPOINTS");
     place.says(0, &inspect, "type     list");
     assert_eq!(place.json(&inspect)["versions"][0]["type"], "list");
-}
-
-#[test]
-#[ignore = "long: ./check full runs it"]
-fn an_older_release_refuses_collections_and_restores_strings() {
-    let Some(old) = binary_of(LEVEL_7) else { return };
-    let (_new, mut place, mut client) = filled();
-    place.all(&["dump --keyspace redis --file rows", "backup create typed --keyspace redis"]);
-    client.expect("DEL hash list set zset; APPEND string s", ":4; :5");
-    place.exits(0, "backup create strings --keyspace redis");
-
-    let mut cluster = Cluster::made(1);
-    let log = std::fs::File::create(&cluster.nodes[0].log).expect("a log");
-    cluster.nodes[0].start_as(Command::new(&old), log.into());
-    cluster.wait_ready();
-    place.use_cluster(&cluster);
-    place.exits(0, "keyspace create loaded --conflicts cas");
-    let by_old = |line: &str| said(&place.command(Command::new(&old), line).output().expect("it runs"));
-    for (line, of_old) in
-        [("load rows --keyspace loaded", "type: is no field"), ("backup restore typed", "has format 2")]
-    {
-        let refusal = place.run(line);
-        assert!(refusal.code != Some(0) && refusal.said.contains("level 9"), "{}", refusal.said);
-        assert!(by_old(line).contains(of_old), "{}", by_old(line));
-    }
-    place.exits(3, "keyspace show redis");
-    place.exits(3, "get hash --keyspace loaded");
-    let restored = by_old("backup restore strings");
-    assert_eq!(place.run("get string --keyspace redis").stdout.trim(), "texts", "{restored}");
 }

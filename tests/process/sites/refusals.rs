@@ -13,9 +13,6 @@ use tonic::Code;
 
 use super::{Site, linked, made};
 use crate::client::{assert_refused, channel};
-use crate::cluster::{READY_WITHIN, eventually};
-use crate::feed::builder;
-use crate::fixtures::cluster_of_level_9;
 
 async fn map_versions(clients: &[&Client]) -> Vec<u64> {
     let mut versions = Vec::new();
@@ -35,16 +32,8 @@ async fn clusters_that_do_not_fit_are_neither_linked_nor_mirrored() {
     let mut wide = made(0xd1, 1, 32);
     wide.start_all();
     let wide = Site::of("wide", wide).await;
-    let mut old = cluster_of_level_9();
-    old.start_all();
-    // The map of the fixture has another address, so the node changes it once.
-    eventually(READY_WITHIN, || {
-        let log = old.nodes[0].log_text();
-        if log.contains("has told its new address") { Ok(()) } else { Err(log) }
-    });
-    let old_client = builder(&old).connect().await.expect("a cluster");
 
-    let clients = [&eu.client, &us.client, &twin.client, &other.client, &wide.client, &old_client];
+    let clients = [&eu.client, &us.client, &twin.client, &other.client, &wide.client];
     let before = map_versions(&clients).await;
     let shell = &eu.shell;
     for verb in ["site add asia", "mirror us", "site compare us"] {
@@ -53,7 +42,6 @@ async fn clusters_that_do_not_fit_are_neither_linked_nor_mirrored() {
             (twin.address(), "lww", "a node with the id 00000000000000a1"),
             (other.address(), "siblings", "the policy siblings here, but lww there"),
             (wide.address(), "lww", "16 and 32 partitions"),
-            (old.nodes[0].client, "lww", "needs level 10 for sites, but has level 9"),
         ] {
             shell.says(1, &format!("{verb} --at {at} --keyspace {keyspace}"), cause);
         }

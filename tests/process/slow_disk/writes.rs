@@ -50,9 +50,6 @@ async fn the_reads_of_a_group_are_at_the_disk_together_and_its_jobs_keep_their_o
     };
     let (outcomes, ()) = tokio::join!(futures_util::future::join_all(jobs), resume);
     for pair in outcomes.chunks(2) {
-        assert!(
-            matches!(pair, [Ok(ApplyOutcome::Changed(_)), Ok(ApplyOutcome::Superseded(Stamp(7)))]),
-            "{pair:?}"
-        );
+        assert!(matches!(pair, [Ok(ApplyOutcome::Changed(_)), Ok(ApplyOutcome::Unchanged)]), "{pair:?}");
     }
 }

@@ -6,7 +6,6 @@ use quoral::types::time::WallMs;
 use quoral_cli::backup::catalog::Catalog;
 use quoral_cli::backup::chain::chains;
 use quoral_cli::backup::hold::{Hold, Needs};
-use quoral_cli::backup::manifest::FORMAT;
 use quoral_cli::backup::names::ChainKind;
 use quoral_cli::backup::prune::Pruner;
 use quoral_cli::backup::retention::{Scope, Wish};
@@ -90,15 +89,13 @@ async fn a_restore_between_two_backups_keeps_both() {
     assert_eq!(prune(&place, 0).await, (vec![5], vec![5]));
 }
 
-/// Release 0.3.0 reads only chain names that begin with a number. It ignores other folders, and fields that it does not know.
 #[test]
-fn an_older_release_meets_no_name_of_changes_where_it_looks() {
+fn the_chains_of_changes_have_their_own_fields() {
     let keyspace = saved(1, "a", Some((0, 90)));
     let all: BTreeSet<_> = keyspace.chains().map(|(chain, _)| chain.clone()).collect();
     let hold = serde_json::to_value(Needs::of_backup(WallMs(0), 1, all)).expect("JSON");
     assert_eq!(hold["chains"], serde_json::json!(["00000001-0-00000001-a"]));
     assert_eq!(hold["changes"], serde_json::json!(["changes-00000001-0-00000001-a"]));
-    assert_eq!(manifest(1, vec![keyspace]).needed_format(), FORMAT);
     let (_, plain) = manifest(1, vec![saved(1, "a", None)]).encode();
     assert!(!String::from_utf8_lossy(&plain).contains("changes"));
 }

@@ -222,11 +222,3 @@ fn two_coordinators_that_touch_different_values_use_different_topics() {
     });
     assert!(one.0 == other.0 && one.1 != other.1);
 }
-
-#[test]
-fn beside_older_nodes_a_get_and_touch_has_no_sum_and_no_annex() {
-    let mut key = Key { machine: Proposer::default().for_older_releases(true), ..Key::default() };
-    let results = key.run([write(Mutation::Put("a".into()), 1), write(Mutation::GetAndTouch, 2)]);
-    assert!(matches!(results[1].outcome, Ok(Outcome::Applied { sum: 0, .. })));
-    assert!(key.annexes.iter().all(Annex::is_empty));
-}

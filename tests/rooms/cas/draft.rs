@@ -141,7 +141,6 @@ fn a_draft_does_what_a_single_machine_would() {
                 let tells = expected == Outcome::Unchanged || write.mutation == Mutation::GetAndTouch;
                 let result = draft.run(&Command::Write(write), None);
                 assert_eq!(result.outcome, Ok(expected), "seed {seed}");
-                // A node of an older release counts any value in a result as that of a failed condition.
                 assert!(tells || result.found == Register::ABSENT, "seed {seed}");
                 let read = if tells { result } else { draft.run(&Command::Read, None) };
                 assert_eq!(Reference::of(&read.found), reference, "seed {seed}");

@@ -80,7 +80,6 @@ fn a_runner_retries_only_the_calls_without_which_keys_stay_held() {
     };
     for (call, without_and_with_doubt) in [
         (Call::Read, [false, false]),
-        (swap(State::Open, None), [false, false]),
         (swap(State::Committed(Vec::new()), Some(Stamp(5))), [false, true]),
         (swap(State::Committed(Vec::new()), None), [true, true]),
         (Call::Release(Vec::new(), Release::dropping(holder(1))), [true, true]),

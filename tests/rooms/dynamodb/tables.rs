@@ -5,7 +5,6 @@ use quoral::replica::index;
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::{IndexChange, ModesUpdate};
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::samples::{self, changed};
 use quoral::storage::memory::MemoryStorage;
 use quoral::storage::{Batch, Storage as _, Write};
@@ -25,10 +24,6 @@ fn modes(table: Table) -> ModesUpdate {
     ModesUpdate { table: Some(table.into()), ..ModesUpdate::default() }
 }
 
-fn map_at(level: u32) -> ClusterMap {
-    ClusterMap { level: ReleaseLevel(level), ..samples::map(3) }
-}
-
 fn create() -> KeyspaceChange {
     KeyspaceChange::Create(NewKeyspace {
         modes: modes(table()),
@@ -45,42 +40,35 @@ fn ids(map: &ClusterMap) -> Vec<IndexId> {
 }
 
 #[test]
-fn only_a_map_with_a_table_has_format_8() {
+fn a_table_is_stored_in_the_map_until_it_is_dropped() {
     let _guard = crate::canaries::keep_out();
-    let map = changed(&map_at(12), create());
-    assert_eq!(map.encode()[1], 8);
+    let map = changed(&samples::map(3), create());
     assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
     let unprotected = changed(&map, replace(Table { is_protected: false, ..table() }));
-    assert_eq!(changed(&unprotected, KeyspaceChange::Drop("t".into())).encode()[1], 3);
+    assert!(changed(&unprotected, KeyspaceChange::Drop("t".into())).modes.tables.is_empty());
 }
 
 #[test]
-fn an_extended_schema_needs_level_14_and_is_stored_whole() {
+fn an_extended_schema_is_stored_whole() {
     let _guard = crate::canaries::keep_out();
     let number = |name: &str| format!(r#"{{"name": "{name}", "kind": "number"}}"#);
     let lists = format!(r#"[{}, {}], "sort": [{}]"#, number("n"), number("m"), number("s"));
     let encrypted = SCHEMA.replace(r#""tags""#, r#""encryption": {"key": "k"}, "tags""#);
     for json in [SCHEMA.replace(&number("n"), &lists), encrypted] {
         let extended = Table::from_json(&json).expect("valid").expect("a table");
-        let old = changed(&map_at(13), create());
-        let error = Edit::new(replace(extended.clone()), None).next(&old).expect_err("too old").to_string();
-        assert!(error.contains("needs level 14"), "{error}");
-        let map = changed(&changed(&map_at(14), create()), replace(extended));
+        let map = changed(&changed(&samples::map(3), create()), replace(extended));
         assert_eq!(ClusterMap::decode(&map.encode()).as_ref(), Ok(&map));
     }
 }
 
 #[test]
-fn changes_that_would_break_a_table_or_an_older_node_are_refused() {
+fn changes_that_would_break_a_table_are_refused() {
     let _guard = crate::canaries::keep_out();
-    let map = changed(&map_at(12), create());
+    let map = changed(&samples::map(3), create());
     let update = |ttl_ms, index| {
         KeyspaceChange::Update("t".into(), KeyspaceUpdate { ttl_ms, index, ..Default::default() })
     };
-    let long_name = KeyspaceChange::Create(NewKeyspace::with_defaults(&"x".repeat(65), Conflicts::Lww));
     for (map, change, part) in [
-        (&map_at(11), create(), "level 12 for DynamoDB tables"),
-        (&map_at(11), long_name, "level 12 for names of over 64 characters"),
         (&map, update(Some(Some(1)), None), "UpdateTimeToLive"),
         (&map, update(None, Some(IndexChange::Drop("by_n".into()))), "UpdateTable"),
         (&map, KeyspaceChange::Drop("t".into()), "protected"),
@@ -93,7 +81,7 @@ fn changes_that_would_break_a_table_or_an_older_node_are_refused() {
 #[test]
 fn the_sweep_takes_a_dropped_index_but_not_one_of_a_later_map() {
     let _guard = crate::canaries::keep_out();
-    let first = changed(&map_at(12), create());
+    let first = changed(&samples::map(3), create());
     let second = changed(&first, replace(Table { indexes: Vec::new(), ..table() }));
     let third = changed(&second, replace(table()));
     let ([dropped, ttl], [kept, later]) = (&ids(&first)[..], &ids(&third)[..]) else {

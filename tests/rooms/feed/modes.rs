@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate, Next};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::{Modes, ModesUpdate};
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::samples;
 use quoral::types::ids::{KeyspaceId, MapVersion};
 use quoral::types::policy::Conflicts;
@@ -21,14 +20,14 @@ fn update(name: &str, modes: ModesUpdate) -> KeyspaceChange {
     KeyspaceChange::Update(name.into(), KeyspaceUpdate { modes, ..KeyspaceUpdate::default() })
 }
 
-fn map_at(level: ReleaseLevel) -> ClusterMap {
-    ClusterMap { level, ..samples::changed(&samples::map(3), create("a", ModesUpdate::default())) }
+fn plain() -> ClusterMap {
+    samples::changed(&samples::map(3), create("a", ModesUpdate::default()))
 }
 
 #[test]
-fn modes_follow_their_updates_and_only_they_need_format_5() {
+fn modes_follow_their_updates() {
     for (seed, mut random) in seeds(15) {
-        let mut map = map_at(ReleaseLevel(6));
+        let mut map = plain();
         let mut feeds = BTreeMap::new();
         let mut closed = BTreeMap::new();
         for _ in 0..20 {
@@ -63,27 +62,8 @@ fn modes_follow_their_updates_and_only_they_need_format_5() {
                 "seed {seed}"
             );
             let bytes = map.encode();
-            assert_eq!(bytes[1], if feeds.is_empty() && closed.is_empty() { 3 } else { 5 }, "seed {seed}");
             assert_eq!(ClusterMap::decode(&bytes).as_ref(), Ok(&map), "seed {seed}");
             assert!(ClusterMap::decode(&bytes[..bytes.len() - 1]).is_err(), "seed {seed}");
-        }
-    }
-}
-
-#[test]
-fn modes_are_refused_below_level_6() {
-    for modes in [
-        ModesUpdate { feed: Some(true), restoring: None, ..ModesUpdate::default() },
-        ModesUpdate { feed: None, restoring: Some("one".into()), ..ModesUpdate::default() },
-    ] {
-        for change in [create("b", modes.clone()), update("a", modes)] {
-            for level in (1..6).map(ReleaseLevel) {
-                let error = Edit::new(change.clone(), None).next(&map_at(level)).expect_err("too early");
-                assert!(error.to_string().contains("needs level 6"), "{error}");
-            }
-            let forged =
-                ClusterMap { level: ReleaseLevel(5), ..samples::changed(&map_at(ReleaseLevel(6)), change) };
-            assert!(ClusterMap::decode(&forged.encode()).is_err());
         }
     }
 }
@@ -94,7 +74,7 @@ fn a_map_with_impossible_modes_is_refused() {
         let feeds = feeds.iter().map(|(id, since)| (KeyspaceId(*id), MapVersion(*since))).collect();
         let modes =
             Modes { feeds, restoring: [(KeyspaceId(closed), name.into())].into(), ..Modes::default() }.into();
-        ClusterMap::decode(&ClusterMap { modes, ..map_at(ReleaseLevel(6)) }.encode()).is_ok()
+        ClusterMap::decode(&ClusterMap { modes, ..plain() }.encode()).is_ok()
     };
     assert!(is_read(&[(1, 1), (2, 2)], 1, "one"));
     assert!(!is_read(&[(1, 2), (2, 2)], 1, "one"), "two feeds would share a journal");

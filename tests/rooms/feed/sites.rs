@@ -4,7 +4,6 @@ use quoral::feed::linking::SiteView;
 use quoral::ring::keyspaces::{Edit, KeyspaceChange, KeyspaceUpdate};
 use quoral::ring::layout::{ClusterMap, NewKeyspace};
 use quoral::ring::modes::ModesUpdate;
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::samples;
 use quoral::ring::sites::{Site, SiteChange};
 use quoral::types::ids::{LinkId, NodeId};
@@ -20,7 +19,6 @@ pub fn view<'a>(name: &str, node: NodeId, links: impl Iterator<Item = (LinkId, &
     SiteView {
         name: name.into(),
         cluster: name.into(),
-        level: ReleaseLevel::NEWEST,
         partitions: 16,
         nodes: [node].into(),
         conflicts: Some(Conflicts::Lww),
@@ -28,9 +26,8 @@ pub fn view<'a>(name: &str, node: NodeId, links: impl Iterator<Item = (LinkId, &
     }
 }
 
-fn map_with(conflicts: Conflicts, level: u32) -> ClusterMap {
-    let map = ClusterMap { level: ReleaseLevel::of_wire(level), ..samples::map(3) };
-    samples::changed(&map, KeyspaceChange::Create(NewKeyspace::with_defaults("a", conflicts)))
+fn map_with(conflicts: Conflicts) -> ClusterMap {
+    samples::changed(&samples::map(3), KeyspaceChange::Create(NewKeyspace::with_defaults("a", conflicts)))
 }
 
 fn update(site: Option<SiteChange>, feed: Option<bool>) -> KeyspaceChange {
@@ -43,7 +40,7 @@ fn add(link: u64, site: Site) -> KeyspaceChange {
 }
 
 fn linked() -> ClusterMap {
-    samples::changed(&map_with(Conflicts::Lww, 10), add(1, site("us", "eu")))
+    samples::changed(&map_with(Conflicts::Lww), add(1, site("us", "eu")))
 }
 
 #[track_caller]
@@ -64,21 +61,21 @@ fn an_open_keyspace_with_sites_is_not_dropped() {
 }
 
 #[test]
-fn only_a_map_with_sites_needs_format_7() {
+fn sites_are_stored_in_the_map() {
     let mut map = linked();
-    for (change, format) in [
-        (add(2, site("asia", "eu")), 7),
-        (update(Some(SiteChange::Remove(LinkId(1))), None), 7),
-        (update(Some(SiteChange::Remove(LinkId(2))), None), 5),
-        (add(3, site("us", "origin")), 7),
-        (close(), 7),
-        (KeyspaceChange::Drop("a".into()), 3),
+    for (change, has_sites) in [
+        (add(2, site("asia", "eu")), true),
+        (update(Some(SiteChange::Remove(LinkId(1))), None), true),
+        (update(Some(SiteChange::Remove(LinkId(2))), None), false),
+        (add(3, site("us", "origin")), true),
+        (close(), true),
+        (KeyspaceChange::Drop("a".into()), false),
     ] {
         let next = samples::changed(&map, change);
         assert_eq!(map.check_next(&next), Ok(()));
         map = next;
         let bytes = map.encode();
-        assert_eq!((bytes[1], map.modes.sites.is_empty()), (format, format < 7));
+        assert_eq!(!map.modes.sites.is_empty(), has_sites);
         assert_eq!(ClusterMap::decode(&bytes).as_ref(), Ok(&map));
         assert!(ClusterMap::decode(&bytes[..bytes.len() - 1]).is_err());
     }
@@ -94,10 +91,8 @@ fn adding_a_link_again_changes_only_its_endpoints() {
 }
 
 #[test]
-fn sites_need_level_10_a_feed_and_a_policy_that_merges() {
-    assert_refused(&map_with(Conflicts::Lww, 9), add(1, site("us", "eu")), "needs level 10 for sites");
-    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(9), ..linked() }.encode()).is_err());
-    assert_refused(&map_with(Conflicts::Cas, 10), add(1, site("us", "eu")), "is a `cas` keyspace");
+fn sites_need_a_feed_and_a_policy_that_merges() {
+    assert_refused(&map_with(Conflicts::Cas), add(1, site("us", "eu")), "is a `cas` keyspace");
     assert_refused(&linked(), update(None, Some(false)), "needed by its sites");
 }
 

@@ -271,9 +271,8 @@ fn cluster_map() -> ClusterMap {
     map.with_keyspace(NewKeyspace::with_defaults("carts", Conflicts::Siblings)).expect("valid")
 }
 
-/// A cluster map of format 4.
 fn map_with_users() -> ClusterMap {
-    let map = ClusterMap { level: ReleaseLevel(4), ..cluster_map() };
+    let map = ClusterMap { level: ReleaseLevel::NEWEST, ..cluster_map() };
     let carts = map.keyspace("carts").expect("it exists").id;
     let read = Right::Read(Scope { keyspace: None, prefix: Vec::new() });
     let write = Right::Write(Scope { keyspace: Some(carts), prefix: b"eu/".to_vec() });
@@ -375,7 +374,6 @@ fn operations() -> proto::Operations {
         kind_of(CompareLists { tree, salt, lists: fingerprints.clone(), span: None }),
         kind_of(FetchRecords { tree, salt, nodes: fingerprints, span: None }),
         kind_of(AskCopies(vec![tree])),
-        Kind::HoldDead(dead()),
         Kind::PurgeDead(dead()),
         Kind::RunRepair(proto::RunRepair { run: 7, keyspace_id: Some(1), partition: Some(3) }),
         Kind::Proofs(true),

@@ -31,8 +31,8 @@ pub fn judge(plan: &[&str]) -> Box<dyn Scripted> {
 
 pub fn script(plan: &[&str]) -> Script {
     let number = |key: &str| options(plan).get(key).map(|text| text.parse::<u32>().expect("a number"));
-    let level = number("level").map_or(ReleaseLevel::NEWEST, ReleaseLevel);
-    let map = ClusterMap { level, ..samples::map(number("nodes").expect("nodes").into()) };
+    let map =
+        ClusterMap { level: ReleaseLevel::NEWEST, ..samples::map(number("nodes").expect("nodes").into()) };
     Script { map, judge: Judge::new(Duration::from_secs(30)) }
 }
 

@@ -39,10 +39,6 @@ impl Knowledge for Words<'_> {
         self.names("silent", node)
     }
 
-    fn peers_take_guests(&self) -> bool {
-        !self.0.contains(&"old-peers")
-    }
-
     fn is_key_quiet(&self) -> bool {
         self.0.contains(&"quiet")
     }

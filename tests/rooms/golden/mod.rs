@@ -54,7 +54,7 @@ use quoral::antientropy::tree::TreeNode;
 use quoral::hinted::delivery;
 use quoral::machine::Machine;
 use quoral::quorum::page::Single;
-use quoral::quorum::{forward, inquiry, put, read, recall};
+use quoral::quorum::{forward, put, read, recall};
 use quoral::replica::heal::{self, Heal};
 use quoral::replica::pace::{self, Pace};
 use quoral::replica::scrub::Position;
@@ -160,7 +160,7 @@ impl<M: Machine> Scripted for Script<M> {
 type Begin = fn(&[&str]) -> Box<dyn Scripted>;
 
 /// The machines, by the first word of the line that makes one.
-const MACHINES: [(&str, Begin); 55] = [
+const MACHINES: [(&str, Begin); 53] = [
     ("put", quorum::put),
     ("consent", consent::consent),
     ("rescuer", rescue::rescuer),
@@ -169,7 +169,6 @@ const MACHINES: [(&str, Begin); 55] = [
     ("own-copy", own_copy::wait),
     ("forward", quorum::forward),
     ("recall", quorum::recall),
-    ("inquiry", quorum::inquiry),
     ("query", query::query),
     ("lease", lease::lease),
     ("quota", quota::quota),
@@ -201,7 +200,6 @@ const MACHINES: [(&str, Begin); 55] = [
     ("cas-get", cas::get),
     ("receipts", cas::receipts),
     ("runner", transaction::runner),
-    ("opening-runner", transaction::opening_runner),
     ("finisher", transaction::finisher),
     ("held-keys", holds::list),
     ("reader", holds::reader),

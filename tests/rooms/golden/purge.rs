@@ -78,11 +78,11 @@ impl Scripted for Reports {
                 Vec::new()
             }
             ["answer", from, ..] => {
-                let report = number(words, "map").map(|map| Report {
-                    map: MapVersion(map),
+                let report = Report {
+                    map: MapVersion(get("map")),
                     newest: get("newest"),
                     gone_below: get("gone-below"),
-                });
+                };
                 self.hear(node(from), Mono(get("asked")), report);
                 vec![format!("gone at={}", self.all_gone().0)]
             }

@@ -238,22 +238,3 @@ fn recall_effect(effect: &recall::Effect) -> String {
         recall::Effect::Unavailable => "unavailable".into(),
     }
 }
-
-pub fn inquiry(words: &[&str]) -> Box<dyn Scripted> {
-    let n = options(words)["n"].parse().expect("a number");
-    let effect = |fate: &inquiry::Fate| match fate {
-        inquiry::Fate::Replaced => "replaced".into(),
-        inquiry::Fate::NeverApplied => "never-applied".into(),
-        inquiry::Fate::Unknown => "unknown".into(),
-    };
-    Script::boxed(inquiry_event, effect, inquiry::Inquiry::new(n))
-}
-
-fn inquiry_event(words: &[&str]) -> inquiry::Event {
-    match words {
-        ["unaware"] => inquiry::Event::Unaware,
-        ["witness", stamp] => inquiry::Event::Witness(Stamp(stamp.parse().expect("a number"))),
-        ["failed"] => inquiry::Event::Failed,
-        other => panic!("no event of an inquiry: {other:?}"),
-    }
-}

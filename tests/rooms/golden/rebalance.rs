@@ -38,7 +38,6 @@ fn event(words: &[&str]) -> Event {
         ["stored", number, last, "more"] => Event::Asked(tree(number), Outcome::Stored((*last).into(), true)),
         ["stored", number, last] => Event::Asked(tree(number), Outcome::Stored((*last).into(), false)),
         ["failed", number] => Event::Asked(tree(number), Outcome::Failed),
-        ["unable", number] => Event::Asked(tree(number), Outcome::Unable),
         ["wake"] => Event::Wake,
         other => panic!("no event of transfers: {other:?}"),
     }

@@ -8,7 +8,6 @@ use quoral::quorum::transaction::bans::Ban;
 use quoral::quorum::transaction::finisher::{self, Finisher, Goal, MetHold};
 use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State, Swap};
 use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
-use quoral::quorum::transaction::opening_runner::OpeningRunner;
 use quoral::quorum::transaction::runner::Runner;
 use quoral::types::ids::{IdReuse, Nonce};
 use quoral::types::key::Key;
@@ -125,17 +124,6 @@ fn hold_state(word: &str) -> HoldState {
 
 /// The plan may have `dynamodb`, `unnamed`, `feed`, `amended`, `keys=` and `wall=`.
 pub fn runner(plan: &[&str]) -> Box<dyn Scripted> {
-    any_runner(plan, Runner::new)
-}
-
-pub fn opening_runner(plan: &[&str]) -> Box<dyn Scripted> {
-    any_runner(plan, OpeningRunner::new)
-}
-
-fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
-    plan: &[&str],
-    new: fn(Plan) -> M,
-) -> Box<dyn Scripted> {
     let event = |words: &[&str]| match words {
         ["start"] => Event::Start,
         ["doubt"] => Event::Doubt,
@@ -166,7 +154,7 @@ fn any_runner<M: Machine<Event = Event, Effect = Effect> + 'static>(
     Script::boxed(
         event,
         effect,
-        new(Plan {
+        Runner::new(Plan {
             token: TOKEN,
             entry: Entry {
                 began: WallMs(number(plan, "wall")),

@@ -80,9 +80,7 @@ fn bad_input_is_refused_with_its_reason() {
     let plain = changed(&cluster(3), create("a", None));
     let map = changed(&plain, update("a", wanted(true)));
     let shards = |count| HistoryUpdate { shards: Some(count), ..wanted(true) };
-    let old = ClusterMap { level: ReleaseLevel(13), ..plain.clone() };
     for (map, change, words) in [
-        (&old, update("a", wanted(true)), "needs level 14 for histories"),
         (&plain, update("default", wanted(true)), "needs a `cas` keyspace"),
         (&plain, update("a", shards(0)), "is 0, must divide the 16 partitions"),
         (&plain, update("a", shards(3)), "is 3, must divide the 16 partitions"),
@@ -97,14 +95,13 @@ fn bad_input_is_refused_with_its_reason() {
         let refusal = refusal(map, change);
         assert!(refusal.contains(words), "{refusal}");
     }
-    assert_eq!(changed(&old, update("a", wanted(false))), old, "nothing is switched off");
+    assert_eq!(changed(&plain, update("a", wanted(false))), plain, "nothing is switched off");
 
     for window in [Duration::ZERO, Duration::from_mins(59), Duration::from_hours(35 * 24 + 1), Duration::MAX]
     {
         let refusal = map.with_history_window(window).expect_err("refused").to_string();
         assert!(refusal.contains("must be from 1h to 35d"), "{refusal}");
     }
-    assert!(old.with_history_window(Duration::from_hours(2)).is_err());
 }
 
 #[test]

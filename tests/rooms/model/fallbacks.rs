@@ -196,7 +196,7 @@ impl Model {
         world.reports.follow(&own);
         for node in nodes.iter().copied() {
             let report = self.report(world, node, now);
-            world.reports.hear(NodeId(node as u64), now, Some(report));
+            world.reports.hear(NodeId(node as u64), now, report);
         }
     }
 

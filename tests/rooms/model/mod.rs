@@ -18,7 +18,6 @@ mod filers;
 mod founding;
 mod lease;
 mod lost;
-mod lww;
 mod owners;
 mod quota;
 mod register;

@@ -38,7 +38,7 @@ fn with_keyspace(map: &ClusterMap, name: &str, modes: ModesUpdate) -> ClusterMap
 
 /// The keyspace `a` has the id 2 and the log 2, with one shard. The keyspaces 3 and 4 are volumes.
 fn map_with_log() -> ClusterMap {
-    let map = ClusterMap { level: ReleaseLevel(14), ..samples::map(3) };
+    let map = ClusterMap { level: ReleaseLevel(15), ..samples::map(3) };
     let history = Some(HistoryUpdate { shards: Some(1), wanted: Some(true), ..HistoryUpdate::default() });
     let map = with_keyspace(&map, "a", ModesUpdate { history, ..ModesUpdate::default() });
     map.after_upkeep(&Upkeep::Add(WallMs(1)), Duration::ZERO).expect("allowed")
@@ -126,13 +126,11 @@ fn ended_streams_and_a_sealed_volume_have_these_bytes() {
 }
 
 #[test]
-fn the_ends_of_dropped_changes_have_these_bytes_from_level_15_on() {
+fn the_ends_of_dropped_changes_have_these_bytes() {
     let _guard = keep_out();
     let ends = ChangeEnds { changes: position(1, 300, 4)[0], records: position(1, 5, 6)[0] };
     let dropped = DroppedEnds { before: VolumeNumber(2), logs: [(LogId(2), vec![ends])].into() };
     let map = map_with_log().with_dropped_ends(dropped);
-    assert!(ClusterMap::decode(&map.encode()).is_err(), "a node of level 14 could not read it");
-    let map = ClusterMap { level: ReleaseLevel(15), ..map };
     assert_section(&map, 15, &[&[2, 1, 2, 1], &[1, 0xac, 2, 4], &[1, 5, 6]]);
 }
 
@@ -141,6 +139,8 @@ fn a_restore_has_these_bytes_in_each_stage() {
     let _guard = keep_out();
     let closed = ModesUpdate { restoring: Some("history-4".into()), ..ModesUpdate::default() };
     let mut map = with_keyspace(&map_with_log(), "target", closed);
+    // Its section would come after that of the restore.
+    Arc::make_mut(&mut map.modes).restored.clear();
     for (stage, stage_byte, until, until_bytes) in [
         (Stage::Copying, 0, Vec::new(), &[0][..]),
         (Stage::Closing, 1, Vec::new(), &[0]),
@@ -167,7 +167,7 @@ fn a_restore_has_these_bytes_in_each_stage() {
 #[test]
 fn a_kept_keyspace_and_a_discarded_log_have_these_bytes() {
     let _guard = keep_out();
-    let map = ClusterMap { level: ReleaseLevel(15), ..map_with_log() };
+    let map = map_with_log();
     let index =
         Index { name: "i".into(), field: "f".into(), is_number: true, is_per_key: false, attributes: None };
     let update = KeyspaceUpdate {
@@ -233,22 +233,20 @@ fn the_removal_of_a_dead_node_has_these_bytes() {
 }
 
 #[test]
-fn a_quota_has_these_bytes_and_needs_level_15() {
+fn a_quota_has_these_bytes() {
     let _guard = keep_out();
     let modes = ModesUpdate { quota: Some(Some(1 << 21)), ..ModesUpdate::default() };
     let map = with_keyspace(&ClusterMap { level: ReleaseLevel(15), ..samples::map(3) }, "a", modes);
     assert_section(&map, 17, &[&[1, 2], &[0x80, 0x80, 0x80, 1]]);
-    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(14), ..map.clone() }.encode()).is_err());
     assert!(changed(&map, KeyspaceChange::Drop("a".into())).modes.quotas.is_empty());
 }
 
 #[test]
-fn a_restored_keyspace_has_these_bytes_and_needs_level_15() {
+fn a_restored_keyspace_has_these_bytes() {
     let _guard = keep_out();
     let modes = ModesUpdate { restoring: Some("r".into()), ..ModesUpdate::default() };
     let map = with_keyspace(&ClusterMap { level: ReleaseLevel(15), ..samples::map(3) }, "a", modes);
     assert_section(&map, 18, &[&[1, 2]]);
-    assert!(ClusterMap::decode(&ClusterMap { level: ReleaseLevel(14), ..map.clone() }.encode()).is_err());
     assert!(changed(&map, KeyspaceChange::Drop("a".into())).modes.restored.is_empty());
 }
 

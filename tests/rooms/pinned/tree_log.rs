@@ -87,7 +87,6 @@ fn store(forest: &mut Forest, most: usize) -> Vec<Write> {
 fn the_log_is_written_with_these_bytes() {
     let _guard = keep_out();
     let mut forest = Forest::default();
-    forest.allow_log();
     for _ in 0..RECORDS {
         forest.written(Mono(0), RECORD_KEY, change(None, Some(10)));
     }

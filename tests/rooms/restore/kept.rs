@@ -196,17 +196,6 @@ fn a_restore_outlasts_the_drop_of_a_source_and_the_end_of_its_history_at_each_st
 }
 
 #[test]
-fn an_older_level_keeps_nothing() {
-    let map = ClusterMap { level: ReleaseLevel(14), ..sources() };
-    let after = dropped(&map, "a");
-    assert!(kept(&after) == 0 && log(&after, "a").is_closed());
-    assert!(matches!(begin(&after, &request(Some(AT), &[("a", "x")])), Err(RestoreError::Dropped(_))));
-    assert!(map.with_discard(&wish("a"), NOW).is_err());
-    let forged = ClusterMap { level: map.level, ..dropped(&sources(), "a") };
-    assert!(ClusterMap::decode(&forged.encode()).is_err());
-}
-
-#[test]
 fn a_kept_keyspace_lets_a_node_leave() {
     let mut map = empty_cluster();
     map.keyspaces[0] = quoral::types::policy::Keyspace { n: 1, r: 1, w: 1, ..map.keyspaces[0].clone() };

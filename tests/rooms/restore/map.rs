@@ -198,26 +198,6 @@ fn the_passes_begin_only_one_map_after_the_last_scan() {
 }
 
 #[test]
-fn below_level_15_a_history_that_ends_stops_a_restore_unless_the_ends_are_known() {
-    let older = |mut running: Running| {
-        running.map.level = ReleaseLevel(14);
-        std::sync::Arc::make_mut(&mut running.map.modes).restored.clear();
-        running
-    };
-    for change in [KeyspaceChange::Drop("a".into()), update("b", history(false))] {
-        let mut early = older(Running::after(4)).changed(change.clone());
-        assert!(early.problem().contains("was dropped, or its history was switched off"));
-        let ends = early.steps().swap_remove(4);
-        assert!(early.task().is_none() && !early.note(&ends));
-        assert_eq!(early.map.modes.restoring.len(), 2);
-        assert!(!early.map.is_volume_in_restore(VOLUME));
-
-        let late = older(Running::after(5)).changed(change);
-        assert_eq!(late.task(), Some(Task::Undo(late.targets[1])));
-    }
-}
-
-#[test]
 fn a_dropped_target_leaves_its_restore_and_the_last_one_ends_it() {
     let running = Running::new().changed(KeyspaceChange::Drop("a2".into()));
     assert_eq!(running.task(), Some(Task::Copy(running.targets[1])));

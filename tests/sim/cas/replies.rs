@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use quoral::proto;
 use quoral::ring::preflist::homes;
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::key::Position;
 use serde_json::json;
 
@@ -27,9 +26,8 @@ const NODES: usize = 4;
 /// The three home replicas of the key, of which the first is its usual coordinator, and then the node that is no replica.
 type Nodes = [usize; NODES];
 
-fn stage_with_table(seed: u64, level: ReleaseLevel) -> (Stage, Nodes) {
-    let mut stage =
-        Stage::new(Setup { serves_dynamodb: true, level, settle_ms: 600_000, ..setup(seed, NODES, 3) });
+fn stage_with_table(seed: u64) -> (Stage, Nodes) {
+    let mut stage = Stage::new(Setup { serves_dynamodb: true, ..setup(seed, NODES, 3) });
     let definition = json!({
         "TableName": TABLE,
         "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
@@ -68,13 +66,8 @@ async fn count(node: usize, client: usize) -> Result<u64, String> {
 }
 
 /// Clients count through the `doors`, which are positions in [`Nodes`], before, during and after a fault.
-fn sums_of(
-    seed: u64,
-    level: ReleaseLevel,
-    doors: [usize; 2],
-    fault: fn(Nodes) -> Deed,
-) -> Result<Vec<u64>, String> {
-    let (mut stage, nodes) = stage_with_table(seed, level);
+fn sums_of(seed: u64, doors: [usize; 2], fault: fn(Nodes) -> Deed) -> Result<Vec<u64>, String> {
+    let (mut stage, nodes) = stage_with_table(seed);
     let sums = Rc::new(RefCell::new(Vec::new()));
     let until_ms = stage.cluster.now_ms() + 1_100;
     stage.spawn((0..12).map(|client| {
@@ -106,7 +99,7 @@ fn sums_of(
 fn count_through(doors: [usize; 2], fault: fn(Nodes) -> Deed) {
     for seed in seeds() {
         println!("QUORAL_SIM_SEEDS={seed}..{}", seed + 1);
-        let mut sums = sums_of(seed, ReleaseLevel::NEWEST, doors, fault).expect("no client gets an error");
+        let mut sums = sums_of(seed, doors, fault).expect("no client gets an error");
         sums.sort_unstable();
         assert_eq!(sums, Vec::from_iter(1..=sums.len() as u64));
     }
@@ -134,14 +127,6 @@ fn the_coordinator_pauses() {
 fn the_coordinator_dies() {
     apart!();
     count_through([1, 3], |[a, ..]| crash(a));
-}
-
-/// So the scenarios do end a coordinator between its version and its answers.
-#[test]
-fn below_level_14_a_reply_dies_with_its_coordinator() {
-    apart!();
-    let error = (0..5).find_map(|seed| sums_of(seed, ReleaseLevel(13), [1, 3], |[a, ..]| crash(a)).err());
-    assert!(error.as_ref().is_some_and(|error| error.contains("still has its reply")), "{error:?}");
 }
 
 #[test]

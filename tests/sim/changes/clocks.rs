@@ -7,13 +7,10 @@ use quoral::proto::kv_client::KvClient;
 use quoral::proto::restores_client::RestoresClient;
 use quoral::proto::seek_history_request::Start;
 use quoral::proto::{self, HistoryShards, RestoredKeyspace};
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::time::WallMs;
 use tonic::Status;
 
-use super::admin::{self, begin_restore};
 use super::audit::{Audit, scan};
-use super::readers::Reader;
 use crate::cas::client::KEYSPACE;
 use crate::cas::stage::{Stage, setup};
 use crate::clock::EPOCH_MS;
@@ -315,16 +312,4 @@ fn a_write_right_after_a_small_jump_back_does_not_count_for_an_earlier_time() {
     scene.set_clocks(0, false);
     let offered = scene.offered(before.at_ms);
     scene.assert_restores(&[Mark { at_ms: offered[0], keys: 1 }, Mark { at_ms: offered[1], keys: 2 }]);
-}
-
-#[test]
-fn a_restore_claims_no_bound_while_the_cluster_records_no_doubts() {
-    apart!();
-    let mut setup = setup(1, 3, 3);
-    setup.level = ReleaseLevel(14);
-    setup.settle_ms = 3_600_000;
-    let mut scene = admin::Scene { stage: Stage::new(setup) };
-    Reader::open(&mut scene.stage, KEYSPACE, 0);
-    let begun = scene.run(async { begin_restore(channel(0), KEYSPACE, "copy", None).await });
-    assert_eq!(begun.expect("the history is open").exact_within_ms, 0);
 }

@@ -1,11 +1,9 @@
 //! Random scenarios for repeated `lww` puts. Clients repeat and hedge their puts of a few hot keys through all nodes, while clocks
-//! are wrong, links are cut and hosts crash. Many scenarios also have a lost disk, a change of owners, or a level that rises.
+//! are wrong, links are cut and hosts crash. Many scenarios also have a lost disk or a change of owners.
 //!
-//! Each key must be an atomic register. A put may take effect twice in only two cases, and even there none may be lost:
-//! 1. It began before all nodes had the level of offers.
-//! 2. It has no `age_ms`, and a replica is new or has lost its disk before its last attempt.
+//! Each key must be an atomic register. A put may take effect twice only if it has no `age_ms`, and a replica is new or has lost its disk before its last attempt. Even then none may be lost.
 //!
-//! Clients go on to new keys every few seconds, so that a cluster whose level has risen has keys without the first excuse.
+//! Clients go on to new keys every few seconds, so that there are keys without that excuse.
 //! `age_ms` leaves out the time that a message is under way. So no message is held up where a replica is new or loses its disk.
 //! Deletes are sent once, because the checkers can tell them apart only by their stamps.
 
@@ -22,7 +20,6 @@ use quoral::node::store::offers::OVERRULED;
 use quoral::proto::GetRequest;
 use quoral::quorum::recall::Memory;
 use quoral::quorum::rescue;
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::route::Route;
 use quoral::ring::transition::plans::{Departure, StagedChange};
 use quoral::ring::transition::staging::ClusterEdit;
@@ -30,7 +27,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use super::{AHEAD_MS, BEFORE_OFFERS, HELD_MS, RECOVERY_MS};
+use super::{AHEAD_MS, RECOVERY_MS};
 use crate::cas::play_each;
 use crate::cas::run::{Played, Totals};
 use crate::check::{Finding, READER, applied_twice, by_key, check};
@@ -82,8 +79,8 @@ struct Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Setup { offsets, level, settle_ms, .. } = &self.setup;
-        write!(f, "clocks {offsets:?}, {}, level {level} for {settle_ms} ms, ", self.space())?;
+        let Setup { offsets, .. } = &self.setup;
+        write!(f, "clocks {offsets:?}, {}, ", self.space())?;
         write!(f, "change {:?}, lost disk {}", self.change, self.faults.lost_disk)
     }
 }
@@ -102,19 +99,12 @@ impl Scenario {
         offsets[(ahead + 1) % nodes] = 0;
         let latency_max = one_of(rng, [4, 4, 20]);
         let weather = Weather { latency_min: 0, latency_max, random_order: true, tick_ms: 4 };
-        let (level, settle_ms) = match rng.random_range(0..10) {
-            0 => (BEFORE_OFFERS, HELD_MS),
-            1..4 => (BEFORE_OFFERS, rng.random_range(500..4_000)),
-            _ => (ReleaseLevel::NEWEST, 0),
-        };
         let majority = n / 2 + 1;
         let hot = Space { name: "hot".into(), n, r: majority, w: majority, ..default_space(nodes) };
         let setup = Setup {
             spaces: vec![Arc::new(default_space(nodes)), Arc::new(hot)],
             sync_ms: one_of(rng, [0, 5, 30]),
             upkeep: Upkeep { interval_ms: one_of(rng, [0, 0, 1_500]), ..Upkeep::USUAL },
-            level,
-            settle_ms,
             ..Setup::plain(seed, &offsets, weather)
         };
         let lost_disk = rng.random_bool(0.35);
@@ -204,8 +194,8 @@ fn add_client(cluster: &mut Cluster, scenario: &Scenario, number: usize, totals:
     });
 }
 
-/// Runs the clients and the faults. Returns the time from which each node has had the newest level, if they all got it.
-fn chaos(cluster: &mut Cluster, scenario: &Scenario, totals: &Rc<RefCell<Totals>>) -> Option<u64> {
+/// Runs the clients and the faults.
+fn chaos(cluster: &mut Cluster, scenario: &Scenario, totals: &Rc<RefCell<Totals>>) {
     let last = cluster.hosts.last().expect("there are founders").clone();
     last.leaves.store(matches!(scenario.change, Change::Replace | Change::Leave), Ordering::Relaxed);
     let newcomer = member(cluster.hosts.len() as u64);
@@ -231,8 +221,6 @@ fn chaos(cluster: &mut Cluster, scenario: &Scenario, totals: &Rc<RefCell<Totals>
         add_client(cluster, scenario, number, totals.clone());
     }
     let mut leaves_ms = (scenario.change == Change::Leave).then_some(began_ms + CHAOS_MS / 3);
-    let mut risen_ms = (scenario.setup.level == ReleaseLevel::NEWEST).then_some(0);
-    let mut risen = BTreeSet::new();
     loop {
         let are_clients_done = cluster.step();
         plan.act(cluster);
@@ -240,18 +228,8 @@ fn chaos(cluster: &mut Cluster, scenario: &Scenario, totals: &Rc<RefCell<Totals>
             cluster.hosts[0].edit(ClusterEdit::Stage(StagedChange::Leave(last.id, Departure::Leaves)));
             cluster.hosts[0].edit(ClusterEdit::Commit(1));
         }
-        for host in &cluster.hosts {
-            if host.service().is_some_and(|node| node.maps.current().level == ReleaseLevel::NEWEST) {
-                risen.insert(host.id);
-            }
-        }
-        if risen_ms.is_none() && risen.len() == nodes {
-            cluster.recorder.note(cluster.now_ms(), "all nodes have the newest level");
-            totals.borrow_mut().add("levels_risen", 1);
-            risen_ms = Some(cluster.now_ms());
-        }
         if are_clients_done && plan.is_over() {
-            return risen_ms;
+            return;
         }
     }
 }
@@ -333,17 +311,16 @@ fn run(scenario: &Scenario) -> Played {
     let mut cluster = Cluster::new(scenario.setup.clone());
     cluster.until_ready(10_000);
     let totals = Rc::new(RefCell::new(Totals::default()));
-    let risen_ms = chaos(&mut cluster, scenario, &totals);
+    chaos(&mut cluster, scenario, &totals);
     let mut wrong = calm(&mut cluster, scenario, totals.clone());
     let mut totals = totals.take();
     let ops = cluster.recorder.ops();
     wrong.extend(check(&ops));
     let new_replica_ms = scenario.new_replica_ms(&cluster.recorder.notes());
     let may_be_twice = |op: &&Op| {
-        let is_before_offers = risen_ms.is_none_or(|risen_ms| op.began_ms < risen_ms);
         let last_attempt_ms = op.ended_ms.saturating_add(STRAGGLER_MS + op.timeout_ms);
         let may_meet_new_replica = new_replica_ms.is_some_and(|at_ms| at_ms <= last_attempt_ms);
-        op.named && (is_before_offers || (may_meet_new_replica && !op.key.starts_with(AGED)))
+        op.named && may_meet_new_replica && !op.key.starts_with(AGED)
     };
     for of_key in by_key(&ops).values() {
         if of_key.iter().any(may_be_twice) {
@@ -367,8 +344,13 @@ fn run(scenario: &Scenario) -> Played {
 fn seeds() {
     apart!();
     let Some(seeds) = crate::seeds() else {
-        // Seed 23 has a level that rises, a replaced node and a lost disk.
-        let seeds = effort(ci_effort(23, 21)..24, 0..60).map(|seed| format!("{seed}..{}", seed + 1));
+        let is_hard = |seed: &u64| {
+            let scenario = Scenario::draw(*seed);
+            scenario.change == Change::Replace && scenario.faults.lost_disk
+        };
+        let hard = (2..).find(is_hard).expect("each change is drawn with a lost disk");
+        let seeds =
+            effort(ci_effort(hard, hard - 2)..hard + 1, 0..60).map(|seed| format!("{seed}..{}", seed + 1));
         let failed = run_each(TEST, crate::SEEDS, seeds.collect());
         assert!(failed.is_empty(), "the output above says what is wrong with these seeds: {failed:?}");
         return;
@@ -377,11 +359,8 @@ fn seeds() {
 }
 
 #[test]
-fn each_change_is_drawn_with_a_lost_disk_and_with_each_course_of_the_level() {
-    let kind = |scenario: Scenario| {
-        let settle_ms = scenario.setup.settle_ms;
-        (scenario.change, scenario.faults.lost_disk, settle_ms == 0, settle_ms == HELD_MS)
-    };
+fn each_change_is_drawn_with_and_without_a_lost_disk() {
+    let kind = |scenario: Scenario| (scenario.change, scenario.faults.lost_disk);
     let kinds: BTreeSet<_> = (0..5_000).map(Scenario::draw).map(kind).collect();
-    assert_eq!(kinds.len(), 4 * 2 * 3, "{kinds:?}");
+    assert_eq!(kinds.len(), 4 * 2, "{kinds:?}");
 }

@@ -12,7 +12,6 @@ use quoral::proto::kv_client::KvClient;
 use quoral::quorum::consent::{Answer, Kind, Offer, Offerer};
 use quoral::replica::requests::Fingerprint;
 use quoral::replica::sealed::SealedVersion;
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::route::Route;
 use quoral::storage::schema::StoredKey;
 use quoral::types::ids::RequestId;
@@ -39,11 +38,7 @@ pub struct Planter {
 
 impl Planter {
     pub fn new() -> Planter {
-        Planter::at(ReleaseLevel::NEWEST)
-    }
-
-    pub fn at(level: ReleaseLevel) -> Planter {
-        let scene = Scene::new(level, [0; 3], 1);
+        let scene = Scene::new([0; 3], 1);
         let route = Route::find(Arc::new(scene.cluster.newest_map()), "default", b"k0").expect("a route");
         let wall = scene.cluster.hosts[0].service().expect("the node runs").coordinator.clock.wall();
         let stamp = committer(&scene, 0).draw(wall, Stamp::default());

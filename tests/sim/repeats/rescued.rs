@@ -10,7 +10,6 @@ use quoral::proto::indexes_client::IndexesClient;
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, GetRequest, GetResponse, batch_item, batch_status};
 use quoral::quorum::consent::{FirmConsents, Kind};
-use quoral::ring::release::ReleaseLevel;
 use quoral::ring::route::Route;
 use quoral::types::time::WallMs;
 use quoral::version::hlc::Stamp;
@@ -23,8 +22,6 @@ use crate::cluster::Cluster;
 use crate::keyspaces::channel;
 use crate::owners::step_until;
 
-/// The last level at which a node may be unable to decode the offers of a rescue.
-const BEFORE_RESCUES: ReleaseLevel = ReleaseLevel(13);
 /// How long requests may fail if nothing is in the way of a rescue.
 const RESCUED_MS: u64 = 1_000;
 
@@ -152,13 +149,14 @@ fn a_write_that_replaces_the_hidden_one_stays() {
 #[test]
 fn a_version_that_only_one_replica_has_replaces_the_one_that_a_majority_hides() {
     apart!();
-    let mut planter = Planter::at(BEFORE_RESCUES);
+    let mut planter = Planter::new();
     planter.offer(1, "repeated", Kind::Count, 9, Some(1));
     for replica in [0, 2] {
         planter.offer(replica, "repeated", Kind::Count, 5, Some(0));
         planter.offer(replica, "repeated", Kind::Count, 9, None);
     }
     assert_eq!(planter.get(RESCUED_MS).expect("all nodes are up").siblings[0].stamp, planter.stamp.0 + 9);
+    assert_eq!(rescues(&planter.scene.cluster), 0);
 }
 
 /// All replicas have counted the first stamp, and then take over a consent, as new owners do.
@@ -303,13 +301,4 @@ fn a_rescue_does_not_believe_a_new_owner() {
     planter.scene.run(put("n3", plain("k0", "later"))).expect("two owners are up");
     let found = planter.scene.run(get()).expect("the put has replaced the hidden version");
     assert_eq!(found.into_inner().siblings[0].value, "later");
-}
-
-#[test]
-fn no_rescue_is_sent_while_a_node_may_run_an_older_release() {
-    apart!();
-    let mut planter = Planter::at(BEFORE_RESCUES);
-    planter.block();
-    planter.get(3_000).expect_err("the write may still get the greater stamp");
-    assert!(planter.has_firm_consent(0) && planter.has_firm_consent(2));
 }

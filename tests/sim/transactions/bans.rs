@@ -2,11 +2,10 @@
 
 use std::ops::Bound;
 
-use quoral::ring::release::ReleaseLevel;
 use quoral::storage::Storage as _;
 
 use super::client::{KEYSPACE, send};
-use super::script::{KEYS, Moment, RUNNER, SURVIVORS, Script, WITNESS, play_at, put_both};
+use super::script::{KEYS, Moment, RUNNER, SURVIVORS, Script, WITNESS, play, put_both};
 use super::stored::{entries, registers};
 use crate::cas::stage::Stage;
 
@@ -23,7 +22,7 @@ fn wait_for_bans(script: &mut Script, expected: usize) {
 #[test]
 fn the_ban_of_a_runner_that_was_cut_off_is_removed() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         let sent = send(script.stage.client.with_timeout(1_000), RUNNER, put_both(1));
         script.stage.spawn([async { assert!(sent.await.is_err()) }]);
         let has_hold =
@@ -54,7 +53,7 @@ fn the_ban_of_a_runner_that_was_cut_off_is_removed() {
 #[test]
 fn the_ban_of_a_living_runner_stays_if_its_commit_got_no_answer() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         let sent = send(script.stage.client.with_timeout(1_000), RUNNER, put_both(1));
         script.stage.spawn([async { assert!(sent.await.is_err_and(|failure| failure.may_apply)) }]);
         while script.holds() < KEYS.len() {
@@ -82,7 +81,7 @@ fn the_ban_of_a_living_runner_stays_if_its_commit_got_no_answer() {
 #[test]
 fn the_ban_of_a_crashed_runner_stays_and_has_the_size_that_the_manual_gives() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         script.strand(put_both(0xA7), Moment::Held);
         script.restart_runner();
         wait_for_bans(script, 1);

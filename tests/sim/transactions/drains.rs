@@ -1,10 +1,9 @@
 //! What the drain of a history and a restore do with the holds of a dead runner.
 
 use quoral::ring::ledger::LEDGER;
-use quoral::ring::release::ReleaseLevel;
 
 use super::client::KEYSPACE;
-use super::script::{FIELD, Moment, WITNESS, number_in, play_at, put_both};
+use super::script::{FIELD, Moment, WITNESS, number_in, play, put_both};
 use super::stored::{damage, registers};
 use crate::changes::admin::{begin_restore, drop_keyspace, kept, restored};
 use crate::changes::readers::Reader;
@@ -13,7 +12,7 @@ use crate::index::channel;
 #[test]
 fn a_drain_files_a_commit_whose_releases_were_lost_and_leaves_an_undecided_one() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         let reader = Reader::open(&mut script.stage, KEYSPACE, WITNESS);
         let committed = vec![format!(r#"{{"{FIELD}":1}}"#); 2];
         script.strand(put_both(1), Moment::Committed);
@@ -31,7 +30,7 @@ fn a_drain_files_a_commit_whose_releases_were_lost_and_leaves_an_undecided_one()
 #[test]
 fn a_commit_that_is_not_released_at_the_drop_is_restored() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         Reader::open(&mut script.stage, KEYSPACE, WITNESS);
         script.strand(put_both(1), Moment::Committed);
         // The ledger has no majority now, so the drain before the drop can't release the keys.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use quoral::effort::ci_effort;
 use quoral::replica::hold_list::HoldList;
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::{HOLD_PATIENCE, LARGE_TRANSACTION_KEYS, LARGE_TRANSACTION_TIMEOUT};
 use quoral::types::time::millis;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -22,11 +21,10 @@ use crate::history::Space;
 
 const KEYSPACE: &str = "redis";
 
-fn play(level: ReleaseLevel, script: impl Fn(&mut Stage)) {
+fn play(script: impl Fn(&mut Stage)) {
     for seed in crate::script::seeds() {
         println!("QUORAL_SIM_SEEDS={seed}..{}", seed + 1);
-        let mut setup =
-            Setup { sync_ms: 15, serves_redis: true, level, settle_ms: 3_600_000, ..setup(seed, 3, 3) };
+        let mut setup = Setup { sync_ms: 15, serves_redis: true, ..setup(seed, 3, 3) };
         setup.spaces.push(Arc::new(Space { name: KEYSPACE.into(), ..(*setup.spaces[1]).clone() }));
         script(&mut Stage::new(setup));
     }
@@ -84,7 +82,7 @@ fn run_until(stage: &mut Stage, keys: usize, moment: Moment) {
 #[test]
 fn a_thousand_keys_are_whole_and_free_soon_after_their_runner_has_crashed() {
     apart!();
-    play(ReleaseLevel::NEWEST, |stage| {
+    play(|stage| {
         let crashes = [(1, Moment::Held, 0), (2, Moment::Releasing, 2)];
         for (number, moment, expected) in crashes.into_iter().take(ci_effort(1, 2)) {
             stage.spawn([
@@ -107,7 +105,7 @@ fn a_thousand_keys_are_whole_and_free_soon_after_their_runner_has_crashed() {
 #[test]
 fn a_commit_is_told_although_its_releases_fail() {
     apart!();
-    play(ReleaseLevel::NEWEST, |stage| {
+    play(|stage| {
         stage.spawn([set_surely(RUNNER, 0..300, 1)]);
         run_until(stage, 300, Moment::Releasing);
         for node in SURVIVORS {
@@ -120,7 +118,7 @@ fn a_commit_is_told_although_its_releases_fail() {
 #[test]
 fn a_large_block_commits_at_its_first_try_beside_a_client_that_counts_on_its_key() {
     apart!();
-    play(ReleaseLevel::NEWEST, |stage| {
+    play(|stage| {
         let is_done = Rc::new(Cell::new(false));
         let should_stop = is_done.clone();
         stage.spawn([async move {
@@ -144,21 +142,10 @@ fn a_large_block_commits_at_its_first_try_beside_a_client_that_counts_on_its_key
 #[test]
 fn large_blocks_on_the_same_keys_all_commit() {
     apart!();
-    play(ReleaseLevel::NEWEST, |stage| {
+    play(|stage| {
         stage.spawn([set_surely(0, 0..300, 1), set_surely(1, 0..300, 2), set_surely(2, 150..450, 3)]);
         stage.join();
         let found = [0..150, 150..300, 300..450].map(|keys| numbers(stage, keys)).concat();
         assert!(matches!(found[..], [1, 1 | 3, 3] | [2, 2 | 3, 3]), "{found:?}");
-    });
-}
-
-#[test]
-fn below_level_14_a_block_has_at_most_100_keys() {
-    apart!();
-    play(ReleaseLevel(13), |stage| {
-        stage.operator.run(&mut stage.cluster, set_surely(WITNESS, 0..100, 1));
-        let error = stage.operator.run(&mut stage.cluster, set(WITNESS, 0..101, 2)).unwrap();
-        assert!(error.contains("the limit is 100. The cluster needs level 14"), "{error}");
-        assert_eq!(numbers(stage, 0..101), [0, 1]);
     });
 }

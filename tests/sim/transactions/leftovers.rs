@@ -5,12 +5,11 @@ use std::time::Duration;
 use quoral::proto::TransactAction;
 use quoral::replica::hold_list::HoldList;
 use quoral::ring::ledger::LEDGER;
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::time::Mono;
 use quoral::version::cas::version::Register;
 
 use super::client::{KEYSPACE, send};
-use super::script::{Moment, RUNNER, Script, WITNESS, WITNESS_NAME, play, play_at, put, put_both};
+use super::script::{Moment, RUNNER, Script, WITNESS, WITNESS_NAME, play, put, put_both};
 use super::stored::{damage, entries, leftover, registers};
 use super::suite::request::Request;
 use crate::cas::client::KEYSPACE as OTHER_KEYSPACE;
@@ -39,7 +38,7 @@ fn set_next_try(script: &Script, at: Mono) {
 #[test]
 fn a_hold_that_only_a_minority_has_is_outvoted_before_its_pointer_goes() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         let holds = |stage: &Stage| {
             [WITNESS, THIRD, RUNNER].map(|node| {
                 registers(stage, node, OTHER_KEYSPACE).iter().filter_map(Register::holder).count()
@@ -90,7 +89,7 @@ fn a_transaction_whose_records_were_damaged_does_not_stay_unfinished() {
         // The votes for the holds are synced meanwhile.
         script.stage.cluster.run_for(100);
         script.stage.cluster.crash(WITNESS, Cluster::LOSES_ALL, false);
-        assert_eq!(pointers(&script.stage), if script.opens { 0 } else { 2 });
+        assert_eq!(pointers(&script.stage), 2);
         damage(&script.stage, WITNESS, KEYSPACE);
         damage(&script.stage, WITNESS, LEDGER);
         script.restart_runner();

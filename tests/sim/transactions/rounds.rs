@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use quoral::proto::kv_client::KvClient;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::CLOCK_LEASE;
 use quoral::types::time::millis;
 
@@ -85,10 +84,10 @@ fn sent(stage: &Stage) -> [u64; 2] {
 }
 
 /// The milliseconds, the messages and the versions of some requests, each sorted. There is a pause before each request.
-fn measure(verb: Verb, level: ReleaseLevel, latency_ms: u64, sync_ms: u64) -> [Vec<u64>; 3] {
+fn measure(verb: Verb, latency_ms: u64, sync_ms: u64) -> [Vec<u64>; 3] {
     let weather =
         Weather { latency_min: latency_ms, latency_max: latency_ms, random_order: false, tick_ms: 1 };
-    let mut stage = Stage::new(Setup { weather, sync_ms, level, settle_ms: 3_600_000, ..setup(1, 3, 3) });
+    let mut stage = Stage::new(Setup { weather, sync_ms, ..setup(1, 3, 3) });
     let mut all: [Vec<u64>; 3] = Default::default();
     for number in 0..2 * REQUESTS {
         let before = sent(&stage);
@@ -105,10 +104,10 @@ fn measure(verb: Verb, level: ReleaseLevel, latency_ms: u64, sync_ms: u64) -> [V
     all
 }
 
-fn count(verb: Verb, level: ReleaseLevel) -> Counts {
+fn count(verb: Verb) -> Counts {
     let most = |sorted: Vec<u64>| sorted[sorted.len() - 1];
-    let [with_latency_ms, messages, versions] = measure(verb, level, SLOW_MS, 0).map(most);
-    let [with_syncs_ms, ..] = measure(verb, level, 0, SLOW_MS).map(most);
+    let [with_latency_ms, messages, versions] = measure(verb, SLOW_MS, 0).map(most);
+    let [with_syncs_ms, ..] = measure(verb, 0, SLOW_MS).map(most);
     // One round trip is that of the client.
     Counts {
         round_trips: (with_latency_ms + SLOW_MS) / (2 * SLOW_MS) - 1,
@@ -121,36 +120,21 @@ fn count(verb: Verb, level: ReleaseLevel) -> Counts {
 #[test]
 fn a_write_of_a_quiet_key_takes_one_round_trip_through_any_home_replica() {
     apart!();
-    assert_eq!(
-        count(Verb::Write, ReleaseLevel::NEWEST),
-        Counts { round_trips: 1, syncs: 1, messages: 4, versions: 1 }
-    );
+    assert_eq!(count(Verb::Write), Counts { round_trips: 1, syncs: 1, messages: 4, versions: 1 });
 }
 
 /// Only two syncs depend on each other. The third is that of a coordinator's own vote, behind which the next vote may wait.
 #[test]
 fn a_transaction_of_two_keys_takes_three_round_trips() {
     apart!();
-    assert_eq!(
-        count(Verb::Transact, ReleaseLevel::NEWEST),
-        Counts { round_trips: 3, syncs: 3, messages: 28, versions: 5 }
-    );
-}
-
-#[test]
-fn below_level_14_a_write_takes_up_to_three_round_trips() {
-    apart!();
-    assert_eq!(
-        count(Verb::Write, ReleaseLevel(13)),
-        Counts { round_trips: 3, syncs: 1, messages: 10, versions: 1 }
-    );
+    assert_eq!(count(Verb::Transact), Counts { round_trips: 3, syncs: 3, messages: 28, versions: 5 });
 }
 
 #[test]
 fn a_plain_put_after_a_pause_waits_for_no_sync_of_the_clock() {
     apart!();
     const SYNC_MS: u64 = 15;
-    let [took_ms, ..] = measure(Verb::PlainPut, ReleaseLevel::NEWEST, 0, SYNC_MS);
+    let [took_ms, ..] = measure(Verb::PlainPut, 0, SYNC_MS);
     // Some puts arrive during a sync that renews the bound.
     assert!(took_ms[took_ms.len() / 2] < 2 * SYNC_MS, "{took_ms:?} ms");
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use quoral::proto::{self, Sibling, TransactAction, transact_action::Kind};
 use quoral::proto::{indexes_client::IndexesClient, kv_client::KvClient};
 use quoral::quorum::transaction::ledger::State;
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::HOLD_PATIENCE;
 use quoral::version::cas::version::Register;
 
@@ -29,40 +28,27 @@ pub const FIELD: &str = "number";
 /// How far a transaction has come on the disk of the witness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Moment {
-    Opened,
     Held,
     Committed,
     Releasing,
 }
 
+pub const MOMENTS: [Moment; 3] = [Moment::Held, Moment::Committed, Moment::Releasing];
+
 pub struct Script {
     pub stage: Stage,
-    /// Whether the cluster has level 13, where a transaction opens its record.
-    pub opens: bool,
     /// Whether the job that ends holds is kept from doing so at once, so that requests meet them.
     pub delays_job: bool,
 }
 
-/// Plays the script with and without open records.
-pub fn play(script: impl Fn(&mut Script)) {
-    play_at(ReleaseLevel::NEWEST, &script);
-    play_at(ReleaseLevel(13), &script);
-}
-
 /// Both keys have the number 0 at the start.
-pub fn play_at(level: ReleaseLevel, script: impl Fn(&mut Script)) {
+pub fn play(script: impl Fn(&mut Script)) {
     for seed in crate::script::seeds() {
-        println!("QUORAL_SIM_SEEDS={seed}..{} at level {level}", seed + 1);
+        println!("QUORAL_SIM_SEEDS={seed}..{}", seed + 1);
         // Slow syncs keep the moments several ticks apart.
-        let mut setup = Setup {
-            sync_ms: 15,
-            journal_bytes: Some(1 << 30),
-            level,
-            settle_ms: 3_600_000,
-            ..setup(seed, 3, 3)
-        };
+        let mut setup = Setup { sync_ms: 15, journal_bytes: Some(1 << 30), ..setup(seed, 3, 3) };
         setup.spaces.push(Arc::new(Space { name: KEYSPACE.into(), ..(*setup.spaces[1]).clone() }));
-        let mut own = Script { stage: Stage::new(setup), opens: !level.brings().bans, delays_job: true };
+        let mut own = Script { stage: Stage::new(setup), delays_job: true };
         own.ask(put_both(0));
         script(&mut own);
     }
@@ -85,11 +71,6 @@ pub fn number_in(sibling: &Sibling) -> u8 {
 }
 
 impl Script {
-    pub fn moments(&self) -> Vec<Moment> {
-        [Moment::Opened, Moment::Held, Moment::Committed, Moment::Releasing][usize::from(!self.opens)..]
-            .to_vec()
-    }
-
     pub fn run<T: 'static>(&mut self, job: impl Future<Output = T> + 'static) -> T {
         self.stage.operator.run(&mut self.stage.cluster, job)
     }
@@ -165,9 +146,7 @@ impl Script {
                 entries(&self.stage, WITNESS).into_iter().find(|entry| !earlier.contains(&entry.attempt));
             let reached = match (entry.map(|entry| entry.state), self.holds() == KEYS.len()) {
                 (None, false) => None,
-                (Some(State::Open), false) => Some(Moment::Opened),
-                (None, true) => (!self.opens).then_some(Moment::Held),
-                (Some(State::Open), true) => Some(Moment::Held),
+                (None, true) => Some(Moment::Held),
                 (Some(State::Committed(_)), true) => Some(Moment::Committed),
                 (Some(State::Committed(_)), false) => Some(Moment::Releasing),
                 (state, _) => panic!("nothing has disturbed the transaction, but it is {state:?}"),

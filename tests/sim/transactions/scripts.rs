@@ -8,13 +8,12 @@ use std::sync::atomic::Ordering;
 use quoral::proto::{self, TransactAction, transact_action::Kind};
 use quoral::proto::{cluster_client::ClusterClient, feed_client::FeedClient};
 use quoral::quorum::transaction::ledger::State;
-use quoral::ring::release::ReleaseLevel;
 use quoral::types::limits::{BACKUP_DELAY_MAX, HOLD_PATIENCE, NOTES_KEPT};
 use quoral::version::hlc::Stamp;
 
 use super::client::{KEYSPACE, send};
 use super::script::{
-    KEYS, Moment, RUNNER, SURVIVORS, Script, WITNESS, WITNESS_NAME, number_in, play, play_at, put, put_both,
+    KEYS, MOMENTS, Moment, RUNNER, SURVIVORS, Script, WITNESS, WITNESS_NAME, number_in, play, put, put_both,
 };
 use super::stored::{entries, registers};
 use super::suite::request::Request;
@@ -28,7 +27,7 @@ use crate::keyspaces::channel;
 fn keys_are_whole_and_writable_soon_after_their_runner_has_crashed() {
     apart!();
     play(|script| {
-        for (old, moment) in (0..).step_by(2).zip(script.moments()) {
+        for (old, moment) in (0..).step_by(2).zip(MOMENTS) {
             script.strand(put_both(old + 1), moment);
             let crashed_ms = script.stage.cluster.now_ms();
             let expected = if moment >= Moment::Committed { old + 1 } else { old };
@@ -49,19 +48,16 @@ fn keys_are_whole_and_writable_soon_after_their_runner_has_crashed() {
 fn a_repeat_completes_the_transaction_of_a_crashed_runner_once() {
     apart!();
     play(|script| {
-        for (number, moment) in (1..).step_by(2).zip(script.moments()) {
+        for (number, moment) in (1..).step_by(2).zip(MOMENTS) {
             script.strand(put_both(number), moment);
             let pending = registers(&script.stage, WITNESS, KEYSPACE);
             let commits = entries(&script.stage, WITNESS).into_iter().filter_map(|entry| entry.commit_stamp);
             let commits = Vec::from_iter(commits);
             let first = script.ask(put_both(number));
-            assert!(!script.opens || script.holds() == 0, "{moment:?}: success is told after the releases");
             assert_eq!(script.gets(), [number; 2], "{moment:?}");
-            for change in pending.iter().filter_map(|register| register.hold.as_ref()?.change.as_ref()) {
+            if pending.iter().any(|register| register.hold.is_some()) {
                 let is_told = |stamp: &Stamp| first.results.iter().any(|result| result.stamp == stamp.0);
-                let is_applied =
-                    if script.opens { is_told(&change.stamp) } else { commits.iter().any(is_told) };
-                assert_eq!(is_applied, moment >= Moment::Committed, "{moment:?}");
+                assert_eq!(commits.iter().any(is_told), moment >= Moment::Committed, "{moment:?}");
             }
             script.ask(put_both(number + 1));
             assert_eq!(script.ask(put_both(number)), first, "{moment:?}");
@@ -125,8 +121,8 @@ fn gets_scans_and_queries_show_only_committed_values() {
         script.ask(put_both(1));
         // The query comes first, because the others would release a key that is still held.
         assert_eq!(script.query(), [1; 2]);
-        // Only without an open record may a client have heard of a commit whose keys are still held.
-        for (number, view) in (2..).zip(&views[..if script.opens { 2 } else { 3 }]) {
+        // A client may have heard of a commit whose keys are still held.
+        for (number, view) in (2..).zip(views) {
             script.strand(put_both(number), Moment::Committed);
             assert_eq!(view(script), [number; 2]);
         }
@@ -234,7 +230,7 @@ fn a_feed_shows_only_committed_values() {
 #[test]
 fn the_scan_of_a_backup_passes_no_undecided_hold() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         script.strand(put_both(1), Moment::Held);
         script.run(async {
             let request = proto::WatchRequest {
@@ -256,7 +252,7 @@ fn the_scan_of_a_backup_passes_no_undecided_hold() {
 #[test]
 fn the_pause_and_the_notes_of_a_killed_backup_go_away() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         let service = script.stage.service(WITNESS);
         let keyspace_ids = vec![service.maps.current().keyspace(KEYSPACE).unwrap().id.0];
         let metrics = service.coordinator.metrics.clone();
@@ -317,7 +313,7 @@ fn a_time_to_live_that_ends_during_a_hold_takes_only_the_old_value() {
 #[test]
 fn all_holds_of_a_runner_end_soon_whether_it_dies_or_restarts_and_leave_one_ban() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         script.delays_job = false;
         for (number, restarts) in [(1, false), (2, true)] {
             script.strand(put_both(number), Moment::Held);
@@ -347,7 +343,7 @@ fn all_holds_of_a_runner_end_soon_whether_it_dies_or_restarts_and_leave_one_ban(
 #[test]
 fn holds_are_found_after_all_nodes_have_crashed() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         script.strand(put_both(1), Moment::Held);
         // The votes for the holds are synced meanwhile.
         script.stage.cluster.run_for(100);
@@ -364,7 +360,7 @@ fn holds_are_found_after_all_nodes_have_crashed() {
 #[test]
 fn top_names_the_replica_for_which_a_transaction_has_waited() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         ["n2", "n3"].into_iter().for_each(|other| script.stage.cluster.sim.hold(WITNESS_NAME, other));
         let sent = send(script.stage.client.clone(), WITNESS, put_both(1));
         script.stage.spawn([async { assert!(sent.await.is_ok()) }]);
@@ -390,7 +386,7 @@ fn top_names_the_replica_for_which_a_transaction_has_waited() {
 #[test]
 fn a_runner_that_one_replica_can_not_reach_still_commits() {
     apart!();
-    play_at(ReleaseLevel::NEWEST, |script| {
+    play(|script| {
         script.stage.cluster.sim.partition(WITNESS_NAME, "n2");
         script.stage.cluster.run_for(2_000);
         // With so many keys, n2 is the first home replica of some. Each attempt lasts for several syncs.

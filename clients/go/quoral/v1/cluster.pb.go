@@ -1752,7 +1752,7 @@ type NodeStatus struct {
 	// Whether its disk is full, so that it accepts no puts. False if the node does not answer.
 	DiskFull bool `protobuf:"varint,21,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
 	// The release that the node ran when it was last connected to the answering node, and its level. Empty and 0 if it was
-	// not connected yet. Releases of level 1 do not tell their name.
+	// not connected yet.
 	Release      string `protobuf:"bytes,22,opt,name=release,proto3" json:"release,omitempty"`
 	ReleaseLevel uint32 `protobuf:"varint,23,opt,name=release_level,json=releaseLevel,proto3" json:"release_level,omitempty"`
 	// For how long it has been in its state, as far as the answering node knows, in milliseconds.
@@ -1767,12 +1767,12 @@ type NodeStatus struct {
 	// Not set if none has failed in the last ten seconds, or if the node does not answer.
 	FailedReads  *RecentFailures `protobuf:"bytes,28,opt,name=failed_reads,json=failedReads,proto3" json:"failed_reads,omitempty"`
 	FailedWrites *RecentFailures `protobuf:"bytes,29,opt,name=failed_writes,json=failedWrites,proto3" json:"failed_writes,omitempty"`
-	// Not set if the node does not answer, or runs a release below level 14.
+	// Not set if the node does not answer.
 	Trends *Trends `protobuf:"bytes,30,opt,name=trends,proto3" json:"trends,omitempty"`
 	// The hints that this node keeps as a fallback, for all other nodes. They may be the only copies of acknowledged sloppy writes.
 	// 0 if the node does not answer.
 	OnlyCopies uint64 `protobuf:"varint,31,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
-	// "lsm" or "sled". Empty if the node did not answer, or runs a release below level 15.
+	// "lsm" or "sled". Empty if the node did not answer.
 	Engine string `protobuf:"bytes,32,opt,name=engine,proto3" json:"engine,omitempty"`
 	// Whether anti-entropy has found the node's replicas equal since the last write of `hints_refused`.
 	HintsRefusedRepaired bool `protobuf:"varint,33,opt,name=hints_refused_repaired,json=hintsRefusedRepaired,proto3" json:"hints_refused_repaired,omitempty"`
@@ -2594,15 +2594,14 @@ type StatusResponse struct {
 	// One for each index and each node that answers and has not built it. Those of one index follow each other.
 	UnbuiltIndexes []*UnbuiltIndex `protobuf:"bytes,19,rep,name=unbuilt_indexes,json=unbuiltIndexes,proto3" json:"unbuilt_indexes,omitempty"`
 	// The other sites of each keyspace.
-	Sites []*SiteStatus `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
-	// Not set by releases below level 14.
+	Sites     []*SiteStatus    `protobuf:"bytes,20,rep,name=sites,proto3" json:"sites,omitempty"`
 	Histories *HistoriesStatus `protobuf:"bytes,21,opt,name=histories,proto3" json:"histories,omitempty"`
 	// Weaknesses of the cluster's shape, as text for people: nodes that lack links to each other, a zone that has half of the voters,
 	// too few partitions.
 	ShapeNotes []string `protobuf:"bytes,22,rep,name=shape_notes,json=shapeNotes,proto3" json:"shape_notes,omitempty"`
 	// The same as in PlanResponse.
 	Automatic string `protobuf:"bytes,23,opt,name=automatic,proto3" json:"automatic,omitempty"`
-	// The fields below are text for people, and are not set by releases below level 15.
+	// The fields below are text for people.
 	// The node or zone whose loss would make further requests fail, and what to do about it. Empty if there is none.
 	FatalLoss string `protobuf:"bytes,24,opt,name=fatal_loss,json=fatalLoss,proto3" json:"fatal_loss,omitempty"`
 	// What the cluster survives. Empty if there is a fatal loss, or if requests fail already.
@@ -3801,17 +3800,17 @@ type CreateKeyspaceRequest struct {
 	W      uint32 `protobuf:"varint,5,opt,name=w,proto3" json:"w,omitempty"`
 	Sloppy bool   `protobuf:"varint,6,opt,name=sloppy,proto3" json:"sloppy,omitempty"`
 	TtlMs  uint64 `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// As in KeyspaceInfo. A release below level 6 ignores both, so look at the answer.
+	// As in KeyspaceInfo.
 	Feed bool `protobuf:"varint,8,opt,name=feed,proto3" json:"feed,omitempty"`
 	// A name of up to 64 letters, digits and the characters `._-`.
 	Restoring string `protobuf:"bytes,9,opt,name=restoring,proto3" json:"restoring,omitempty"`
-	// As in KeyspaceInfo. Restores use it. A release below level 12 ignores it.
+	// As in KeyspaceInfo. Restores use it.
 	Table string `protobuf:"bytes,10,opt,name=table,proto3" json:"table,omitempty"`
-	// Keeps the changes of a `cas` keyspace. A release below level 14 ignores both, so look at the answer.
+	// Keeps the changes of a `cas` keyspace.
 	History bool `protobuf:"varint,11,opt,name=history,proto3" json:"history,omitempty"`
 	// The shards of that history, a power of two up to 256 and the number of partitions. 0 means 4.
 	HistoryShards uint32 `protobuf:"varint,12,opt,name=history_shards,json=historyShards,proto3" json:"history_shards,omitempty"`
-	// As in KeyspaceInfo. A release below level 15 ignores it, so look at the answer.
+	// As in KeyspaceInfo.
 	QuotaBytes    uint64 `protobuf:"varint,13,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4466,7 +4465,7 @@ type ReplicaView struct {
 	State string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	// The versions that it has, as text for people; "none" if it has none, "?" if it did not answer.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	// Whether this home replica lacks a version that another node has. Not set by releases below level 15.
+	// Whether this home replica lacks a version that another node has.
 	Stale         bool `protobuf:"varint,7,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4971,7 +4970,7 @@ type Worker struct {
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Ids of the nodes that the job waits for.
 	WaitsFor []string `protobuf:"bytes,8,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
-	// As `oldest_ms` and `workable_ms` in JobBacklog. Not set by releases below level 14.
+	// As `oldest_ms` and `workable_ms` in JobBacklog.
 	BacklogMs         *uint64 `protobuf:"varint,9,opt,name=backlog_ms,json=backlogMs,proto3,oneof" json:"backlog_ms,omitempty"`
 	WorkableBacklogMs *uint64 `protobuf:"varint,10,opt,name=workable_backlog_ms,json=workableBacklogMs,proto3,oneof" json:"workable_backlog_ms,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -5540,7 +5539,7 @@ type TopResponse struct {
 	Slowest []*SlowRequest `protobuf:"bytes,3,rep,name=slowest,proto3" json:"slowest,omitempty"`
 	// The requests that clients have sent to these nodes are not in the lists.
 	Missing []*MissingNode `protobuf:"bytes,4,rep,name=missing,proto3" json:"missing,omitempty"`
-	// The largest partition keys with all their rows, and the largest single rows. Not set by releases below level 15.
+	// The largest partition keys with all their rows, and the largest single rows.
 	LargestKeys   []*LargeKey `protobuf:"bytes,5,rep,name=largest_keys,json=largestKeys,proto3" json:"largest_keys,omitempty"`
 	LargestValues []*LargeKey `protobuf:"bytes,6,rep,name=largest_values,json=largestValues,proto3" json:"largest_values,omitempty"`
 	unknownFields protoimpl.UnknownFields

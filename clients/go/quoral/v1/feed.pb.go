@@ -139,7 +139,7 @@ type WatchRequest struct {
 	// Only scans. The last message has a mark, which is the time at which the scan began. This needs no feed, and with
 	// `whole` it also reads a keyspace that is closed for a restore.
 	ScanOnly bool `protobuf:"varint,6,opt,name=scan_only,json=scanOnly,proto3" json:"scan_only,omitempty"`
-	// With `whole`: each value is replaced by its hash, which is enough to compare two sites. From level 10 on.
+	// With `whole`: each value is replaced by its hash, which is enough to compare two sites.
 	Hashed        bool `protobuf:"varint,7,opt,name=hashed,proto3" json:"hashed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -317,7 +317,7 @@ type WatchResponse struct {
 	Scanned bool `protobuf:"varint,4,opt,name=scanned,proto3" json:"scanned,omitempty"`
 	// How many partitions the scan has not finished. No mark comes before this is 0.
 	PartitionsLeft uint32 `protobuf:"varint,5,opt,name=partitions_left,json=partitionsLeft,proto3" json:"partitions_left,omitempty"`
-	// No change was read before this time, by the clock of the node. From level 10 on.
+	// No change was read before this time, by the clock of the node.
 	ReadAtMs      uint64 `protobuf:"varint,6,opt,name=read_at_ms,json=readAtMs,proto3" json:"read_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -45,7 +45,7 @@ type FeedClient interface {
 	ConfirmBackup(ctx context.Context, in *ConfirmBackupRequest, opts ...grpc.CallOption) (*ConfirmBackupResponse, error)
 	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
 	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
-	// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	// `read` for the whole of each keyspace.
 	CatchUp(ctx context.Context, in *CatchUpRequest, opts ...grpc.CallOption) (*CatchUpResponse, error)
 }
 
@@ -127,7 +127,7 @@ type FeedServer interface {
 	ConfirmBackup(context.Context, *ConfirmBackupRequest) (*ConfirmBackupResponse, error)
 	// Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
 	// reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
-	// `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+	// `read` for the whole of each keyspace.
 	CatchUp(context.Context, *CatchUpRequest) (*CatchUpResponse, error)
 	mustEmbedUnimplementedFeedServer()
 }

@@ -864,7 +864,7 @@ type PutTypedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Put   *PutRequest            `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`
 	// As in Sibling, or "string". INVALID_ARGUMENT is returned unless `put.value` is the encoding of such a value.
-	// From level 12 on, "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
+	// "item" loads an item into a DynamoDB table, with the key and the value that a scan of such a table returns.
 	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3236,7 +3236,7 @@ type TransactResult struct {
 	// If the transaction was applied: the sum of an add.
 	Number int64 `protobuf:"zigzag64,3,opt,name=number,proto3" json:"number,omitempty"`
 	// Whether it is unknown if the condition holds. Once an action has failed, the transaction does not wait for the other keys,
-	// for example for those that another transaction holds. Release 0.3.0 never sets this.
+	// for example for those that another transaction holds.
 	Unjudged      bool `protobuf:"varint,4,opt,name=unjudged,proto3" json:"unjudged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -74,7 +74,7 @@ type KvClient interface {
 	// after a delete. If it found the key absent and had no condition, `current` is not set. So a client that sets no
 	// condition only needs to look at `current`.
 	GetAndTouch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*ConditionalResponse, error)
-	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace and the
 	// right `write`. It has no condition, so `applied` is true.
 	PutTyped(ctx context.Context, in *PutTypedRequest, opts ...grpc.CallOption) (*ConditionalResponse, error)
 	// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
@@ -283,7 +283,7 @@ type KvServer interface {
 	// after a delete. If it found the key absent and had no condition, `current` is not set. So a client that sets no
 	// condition only needs to look at `current`.
 	GetAndTouch(context.Context, *TouchRequest) (*ConditionalResponse, error)
-	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+	// Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace and the
 	// right `write`. It has no condition, so `applied` is true.
 	PutTyped(context.Context, *PutTypedRequest) (*ConditionalResponse, error)
 	// Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.

@@ -1,9 +1,6 @@
 //! `CreateTable`.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use tokio::time::{sleep, timeout};
 
 use super::definition::{self, Settings};
 use super::{description, encryption, key_schema, tags};
@@ -21,11 +18,6 @@ use crate::types::attribute::KeyAttribute;
 use crate::types::hash;
 use crate::types::policy::Conflicts;
 use crate::types::time::WallMs;
-
-/// How long the request waits for the level of a new cluster, and then for older releases to build the indexes of the empty
-/// table. Both take a moment, and many tests use a table without waiting until it is active.
-const PATIENCE: Duration = Duration::from_secs(3);
-const ASK_EVERY: Duration = Duration::from_millis(20);
 
 pub struct CreateTable {
     name: String,
@@ -93,12 +85,6 @@ impl CreateTable {
 
     pub async fn run(self, call: Call) -> Result<Answer, ApiError> {
         let table = self.create(&call).await?;
-        let built = async {
-            while !description::building(&call, &table).await.is_empty() {
-                sleep(ASK_EVERY).await;
-            }
-        };
-        let _ = timeout(PATIENCE, built).await;
         Ok(Answer::of("TableDescription", description::of(&call, &table).await))
     }
 
@@ -106,8 +92,6 @@ impl CreateTable {
         let CreateTable { name, table, stream } = self;
         let by = call.admin()?;
         encryption::check(call, table.encryption.as_ref())?;
-        let mut maps = call.node.guard().map.clone();
-        let _ = timeout(PATIENCE, maps.wait_for(|map| map.level.brings().dynamodb)).await;
         let _turn = call.turns.change.lock().await;
         // A table of this name may just have been deleted through another node.
         call.newest_map().await?;

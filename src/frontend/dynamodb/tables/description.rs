@@ -46,14 +46,13 @@ pub async fn describe(name: String, call: Call) -> Result<Answer, ApiError> {
     Ok(Answer::of("Table", of(&call, &table).await))
 }
 
-/// The names of the indexes that are still being created. One that was declared with its table needs no build, except in older releases.
+/// The names of the indexes that are still being created. One that was declared with its table needs no build.
 pub async fn building(call: &Call, table: &KnownTable) -> BTreeSet<String> {
-    let needs_build = |index: &TableIndex| index.is_added || !table.map.level.brings().ready_indexes;
-    if !table.schema.indexes.iter().any(needs_build) {
+    if !table.schema.indexes.iter().any(|index| index.is_added) {
         return BTreeSet::new();
     }
     let mut building = call.node.building_indexes(table.map.clone(), table.id).await;
-    building.retain(|name| table.schema.index(name).is_some_and(needs_build));
+    building.retain(|name| table.schema.index(name).is_some_and(|index| index.is_added));
     building
 }
 

@@ -27,7 +27,6 @@ use crate::types::error::{Cause, Failure, Invalid};
 use crate::types::ids::RequestId;
 use crate::types::key::Key;
 use crate::types::limits::BATCH_ITEMS;
-use crate::types::policy::Conflicts;
 
 pub const PARAMETERS: &[&str] = &["ttl", "r", "w", "sloppy", "timeout"];
 
@@ -116,18 +115,7 @@ fn item(call: &HttpCall, json: &str, request_id: Option<RequestId>) -> Result<Va
     };
     request.idempotency.request_id = request_id;
     request.context = context.as_deref().map(headers::parse_context).transpose()?.unwrap_or_default();
-    let request = request.validate(call.node.value_limit())?;
-    if request.operation == Operation::Delete
-        && context.is_none()
-        && call.conflicts() == Some(Conflicts::Siblings)
-        && !call.node.guard().map().level.brings().reading_deletes
-    {
-        // A caller without rights must not learn that the keyspace exists.
-        call.node.guard().permit_again(&call.caller, request)?;
-        let problem = "is missing, so this would delete nothing in a siblings keyspace: give that of a get";
-        return Err(Invalid::new("context", problem).into());
-    }
-    Ok(Item::Write(request))
+    Ok(Item::Write(request.validate(call.node.value_limit())?))
 }
 
 /// The status of a result is the one that a request for this row alone would get.

@@ -9,7 +9,7 @@
 //!
 //! The JSON belongs to the files of the same binary. It is no interface for other programs.
 //!
-//! Caveats: nodes of older releases add nothing to the charts. "Down since" is the time at which this node learnt it, so it is never
+//! Caveat: "Down since" is the time at which this node learnt it, so it is never
 //! before this node's start. `tests/page/cost.mjs` measures the CPU time that viewers cost.
 
 mod files;

@@ -9,9 +9,9 @@ use crate::types::ids::{ClusterId, Incarnation, NodeId};
 /// The name of the file that says to which node a data directory belongs.
 pub const IDENTITY: &str = "identity.toml";
 /// The oldest format of that file that can be read. In format 1, record keys had no slot.
-pub const OLDEST_FORMAT: u32 = ReleaseLevel::FIRST.brings().identity_format;
+pub const OLDEST_FORMAT: u32 = 2;
 /// The newest format of that file that can be read.
-pub const NEWEST_FORMAT: u32 = ReleaseLevel::NEWEST.brings().identity_format;
+pub const NEWEST_FORMAT: u32 = 3;
 
 /// Why a data directory can't be used.
 #[derive(Debug, thiserror::Error)]

@@ -48,10 +48,14 @@ struct IdentityFile {
     checksum: String,
 }
 
+fn format_at(level: ReleaseLevel) -> u32 {
+    if level > ReleaseLevel::FIRST { NEWEST_FORMAT } else { OLDEST_FORMAT }
+}
+
 impl IdentityFile {
     fn new(identity: Identity) -> IdentityFile {
         let mut file = IdentityFile {
-            format: identity.level.brings().identity_format,
+            format: format_at(identity.level),
             cluster_id: identity.cluster_id.to_string(),
             node_id: identity.node_id.to_string(),
             disk_id: identity.disk_id.to_string(),
@@ -92,7 +96,7 @@ fn parse(path: &Path, text: &str) -> Result<Identity, DataDirError> {
     if level > ReleaseLevel::NEWEST {
         return Err(DataDirError::NewerLevel { path: path.to_path_buf(), found: level });
     }
-    if level.brings().identity_format != format {
+    if format_at(level) != format {
         return Err(damaged(format!("format {format} does not fit level {level}")));
     }
     let file: IdentityFile = toml::from_str(text).map_err(|error| damaged(error.message().to_string()))?;

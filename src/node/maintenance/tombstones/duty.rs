@@ -66,7 +66,6 @@ impl ReaperParts {
 
     fn can_vote(&self, node: NodeId) -> bool {
         let links = &self.consensus.links;
-        let has_probations = || links.release(node).is_some_and(|release| release.level.brings().probations);
-        node == self.me || (links.up(node).is_some() && !links.is_silent(node) && has_probations())
+        node == self.me || (links.up(node).is_some() && !links.is_silent(node))
     }
 }

@@ -30,8 +30,8 @@ impl ReaperParts {
                 {
                     awaited.insert(*node);
                 }
-                if let Some(answer) = answer {
-                    reports.hear(*node, asked_at, answer.report);
+                if let Some(report) = answer.and_then(|answer| answer.report) {
+                    reports.hear(*node, asked_at, report);
                 }
             }
             *self.fallbacks.lock() = Fallbacks { all_gone: reports.all_gone(), awaited };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::lookup::{Holds, Inquiry};
+use super::lookup::{Holds, PeerCall};
 use crate::api::feed::{CatchUpPage, CatchUpRequest};
 use crate::api::guard::Permitted;
 use crate::feed::entry::FeedKey;
@@ -18,7 +18,6 @@ use crate::quorum::transaction::ledger::Participant;
 use crate::quorum::whole::census::{Census, Finding, Noted, Round, Verdict, Voters};
 use crate::quorum::whole::notes::{NotesId, Order};
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::ring::transition::owners_version::OwnersVersion;
 use crate::rpc::messages::feed::AskNotes;
@@ -55,8 +54,7 @@ impl Coordinator {
             return Ok(page(&census, Vec::new(), self.judge_without_notes().await?));
         }
         let map = self.maps.current();
-        let has_level = map.level.brings().whole_backups;
-        let voters = Voters::of(&map).filter(|voters| has_level && Some(voters.epoch) >= census.epoch);
+        let voters = Voters::of(&map).filter(|voters| Some(voters.epoch) >= census.epoch);
         let Some(voters) = voters else {
             self.maps.suspect_stale();
             return Err(Failure::early(Cause::NotServing(
@@ -82,7 +80,6 @@ impl Coordinator {
         let map = self.maps.current();
         let mut census = Census::new(NotesId(self.maps.env.random()));
         let Some(voters) = Voters::of(&map) else { return Ok(page(&census, Vec::new(), None)) };
-        map.level.require(Feature::WholeBackups)?;
         let orders = voters.nodes().into_iter().map(|node| (node, Order::Begin(keyspaces.clone()))).collect();
         let finding = self.count_notes(&map, voters, &mut census, orders).await;
         if finding.verdict == Verdict::Lost {
@@ -115,16 +112,15 @@ impl Coordinator {
         // A node with an older map fetches this one before it answers.
         let owners = OwnersVersion { epoch: map.version, last_added: map.version };
         let id = census.id;
-        let inquiry = |(node, order): (NodeId, Order)| Inquiry {
+        let call_to = |(node, order): (NodeId, Order)| PeerCall {
             node,
             // A node that misses the beginning never counts.
             is_patient: matches!(order, Order::Begin(_)),
             request: BasedOn { owners, request: AskNotes { id, order } },
         };
-        let inquiries =
-            orders.into_iter().filter(|(node, _)| map.member(*node).is_some()).map(inquiry).collect();
+        let calls = orders.into_iter().filter(|(node, _)| map.member(*node).is_some()).map(call_to).collect();
         let answers =
-            self.ask_each(inquiries, |this, asked| async move { Ok(this.own_notes(asked.request)) }).await;
+            self.ask_each(calls, |this, asked| async move { Ok(this.own_notes(asked.request)) }).await;
         let answers = answers.into_iter().filter_map(|(node, answer)| Some((node, answer.ok()?))).collect();
         let mut effects = Vec::new();
         census.checked_step(self.clock.mono(), Round { voters, answers }, &mut effects);

@@ -17,7 +17,6 @@ use crate::node::requests::Coordinator;
 use crate::node::requests::items;
 use crate::node::store::job::{Incoming, Job, Origin};
 use crate::replica::partition_copies::Condition;
-use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::ring::transition::quorum::Quorum;
 use crate::rpc::messages::owners::BasedOn;
@@ -68,9 +67,6 @@ impl Coordinator {
         for (at, (key, bytes)) in records.into_iter().enumerate() {
             let record = convert(&bytes, route.keyspace.conflicts)
                 .map_err(|bad| Invalid::new(format!("records[{at}]"), bad.to_string()))?;
-            if record.is_collection() {
-                route.map.level.require(Feature::Redis)?;
-            }
             if let Some(table) = route.map.modes.tables.get(&route.keyspace.id) {
                 for live in record.live(WallMs(0)) {
                     items::check_stored(table, &key, &live.value)?;

@@ -44,7 +44,7 @@ pub(super) enum Holds {
 }
 
 /// The request for one node.
-pub(super) struct Inquiry<Q> {
+pub(super) struct PeerCall<Q> {
     pub node: NodeId,
     pub request: BasedOn<Q>,
     /// Whether the answer is worth waiting for when the node seems to stand still.
@@ -55,14 +55,14 @@ impl Coordinator {
     /// Returns the answer of each node, or why there is none. `own` answers for this node.
     pub(super) async fn ask_each<Q: PeerRequest, F>(
         self: &Arc<Self>,
-        inquiries: Vec<Inquiry<Q>>,
+        calls: Vec<PeerCall<Q>>,
         own: fn(Arc<Coordinator>, BasedOn<Q>) -> F,
     ) -> BTreeMap<NodeId, Result<Q::Answer, String>>
     where
         F: Future<Output = Result<Q::Answer, Cause>> + Send + 'static,
     {
         let mut asked = JoinSet::new();
-        for Inquiry { node, request, is_patient } in inquiries {
+        for PeerCall { node, request, is_patient } in calls {
             let this = self.clone();
             asked.spawn(async move {
                 let answer = if node == this.me {
@@ -174,9 +174,9 @@ impl Coordinator {
             owners: route.owners(),
             request: FetchListed { keyspace: route.keyspace.id, key: key.clone() },
         };
-        let inquiries =
-            nodes.into_iter().map(|node| Inquiry { node, request: request(), is_patient: false }).collect();
-        let answers = self.ask_each(inquiries, |this, asked| async move {
+        let calls =
+            nodes.into_iter().map(|node| PeerCall { node, request: request(), is_patient: false }).collect();
+        let answers = self.ask_each(calls, |this, asked| async move {
             this.fetch_listed(asked.owners, asked.request).await
         });
         let copies = answers.await.into_values().flatten();

@@ -6,7 +6,6 @@ use crate::api::feed::WatchRequest;
 use crate::api::guard::Permit;
 use crate::feed::cursor::{Cursor, Scan, Subject};
 use crate::ring::layout::ClusterMap;
-use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::types::error::{Cause, Failure, Invalid};
 
@@ -29,7 +28,6 @@ pub(super) fn subject_in(
         // The next attempt of the client is checked by this map.
         return Err(Failure::early(Cause::NotServing(format!("catching up: the keyspace {name:?} is new"))));
     }
-    map.level.require(Feature::Feeds)?;
     if !(request.scan_only && request.whole) {
         map.modes.check_open(keyspace)?;
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::lookup::{Holds, Inquiry};
+use super::lookup::{Holds, PeerCall};
 use crate::feed::cursor::Cursor;
 use crate::feed::entry::{FeedKey, ShortDigest};
 use crate::feed::lookup::{Found, Wanted};
@@ -56,7 +56,7 @@ impl Coordinator {
         request: PageRequest,
         cursor: &Cursor,
     ) -> Result<BTreeMap<NodeId, PageBytes>, Failure> {
-        let inquiry = |node: &NodeId| Inquiry {
+        let call_to = |node: &NodeId| PeerCall {
             node: *node,
             request: BasedOn {
                 owners: route.owners(),
@@ -70,9 +70,9 @@ impl Coordinator {
             },
             is_patient: cursor.relies_on_scan(*node),
         };
-        let inquiries = route.homes.iter().map(inquiry).collect();
+        let calls = route.homes.iter().map(call_to).collect();
         let answers = self
-            .ask_each(inquiries, |this, asked| async move {
+            .ask_each(calls, |this, asked| async move {
                 let page = this.own_page(asked.owners, asked.request.page).await;
                 page.map(|page| PageAnswer::Page(page, Omitted::default()))
             })

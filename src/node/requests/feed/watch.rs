@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::lookup::{Holds, Inquiry};
+use super::lookup::{Holds, PeerCall};
 use super::opening::subject_in;
 use super::scan::page_after;
 use crate::api::ScanEntry;
@@ -70,7 +70,7 @@ impl Scope {
         let map = &self.route.map;
         // A node with an older map fetches this one before it answers.
         let owners = OwnersVersion { epoch: map.version, last_added: map.version };
-        let inquiry = |(node, after)| Inquiry {
+        let call_to = |(node, after)| PeerCall {
             node,
             is_patient: after == After::END,
             request: BasedOn {
@@ -83,7 +83,7 @@ impl Scope {
                 },
             },
         };
-        let answers = node.ask_each(asked.into_iter().map(inquiry).collect(), |node, asked| async move {
+        let answers = node.ask_each(asked.into_iter().map(call_to).collect(), |node, asked| async move {
             node.list_journal(asked.request).await
         });
         let is_sound = |entry: &Entry| !matches!(entry, Entry::Changed(key, _) if u32::from(key.partition.0) >= map.partitions.count());

@@ -53,7 +53,7 @@ impl RunningPut {
                 None => self.mint(node, now),
             },
             Effect::StoreAgain { .. } => self.store_own_copy(node, now),
-            Effect::Send { to, round } => self.send(node, now, to, StoreReason::FinalWrite, round),
+            Effect::Send { to, round } => self.send(node, now, to, StoreReason::Write, round),
             Effect::StandIn { to, home, round } => {
                 self.send(node, now, to, StoreReason::StandIn(home), round)
             }
@@ -232,7 +232,7 @@ impl RunningPut {
             storage_key: self.key.storage_key.to_vec(),
             record,
             bytes,
-            origin: Origin::FinalWrite,
+            origin: Origin::Write,
             old_hint: None,
             entry: self.entry(),
         };

@@ -20,7 +20,6 @@ use crate::node::host::trace::Trace;
 use crate::node::store::disks::full_disks;
 use crate::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, Recorded, State};
 use crate::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
-use crate::quorum::transaction::opening_runner::OpeningRunner;
 use crate::quorum::transaction::runner::Runner;
 use crate::ring::route::Route;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
@@ -37,8 +36,6 @@ use crate::version::cas::version::Register;
 /// committed after the deadline, and the client would hear "may have been applied" instead of a definite failure.
 /// So a Redis script that runs under holds must end before that tenth too.
 const PARTS_OF_TIME: u32 = 10;
-
-type AnyRunner = Box<dyn Machine<Event = Event, Effect = Effect> + Send>;
 
 /// An action that was checked against the cluster map.
 #[derive(Clone)]
@@ -207,14 +204,9 @@ pub async fn run(
         amending,
         failure: None,
     };
-    let machine: AnyRunner = if map.level.brings().bans {
-        Box::new(Runner::new(plan))
-    } else {
-        Box::new(OpeningRunner::new(plan))
-    };
     let (reply, answer) = oneshot::channel();
     let (running, ended) = oneshot::channel();
-    spawn_boxed(Trace::current().follow(Box::pin(driver.drive(machine, reply, running))));
+    spawn_boxed(Trace::current().follow(Box::pin(driver.drive(Runner::new(plan), reply, running))));
     let time_left = || Duration::from_micros(deadline.micros_since(clock.mono()));
     let Ok(Ok(result)) = timeout(time_left(), answer).await else {
         return Err(Failure::early(Cause::TooFewAcks).in_doubt());
@@ -235,7 +227,7 @@ impl Driver {
     /// `_running` is dropped after the last release.
     async fn drive(
         mut self,
-        mut machine: AnyRunner,
+        mut machine: Runner,
         reply: oneshot::Sender<Result<Decided, Failure>>,
         _running: oneshot::Sender<()>,
     ) {
@@ -281,7 +273,6 @@ impl Driver {
     /// Also returns whether the call may still take effect.
     async fn call(&mut self, call: &Call) -> (Option<CallResult>, bool) {
         let deadline = match call {
-            _ if call.opens() => self.deadline,
             Call::Read => self.last_look,
             Call::Swap(_) | Call::Release(..) => self.deadline.max(self.now() + TIMEOUT_DEFAULT),
         };

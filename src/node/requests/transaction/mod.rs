@@ -24,7 +24,6 @@ use crate::node::consensus::holds::caused_by;
 use crate::quorum::transaction::finisher::Goal;
 use crate::quorum::transaction::passes::Passes;
 use crate::quorum::transaction::{InTheWay, hold_in_the_way, is_snapshot};
-use crate::ring::release::Feature;
 use crate::ring::route::Route;
 use crate::telemetry::transactions::TransactionMetrics;
 use crate::types::error::{Applied, Cause, Failure, Invalid};
@@ -83,7 +82,6 @@ impl Coordinator {
     fn part(&self, permit: Permit, action: Action) -> Result<Part, Failure> {
         let NamedKey { keyspace, key } = &action.target;
         let route: Route = self.route(permit, keyspace, key.partition_key())?;
-        route.map.level.require(Feature::Transactions)?;
         match route.keyspace.conflicts {
             Conflicts::Cas => {}
             Conflicts::Lww | Conflicts::Siblings => return Err(needs_cas(&route).into()),
@@ -202,15 +200,12 @@ impl Coordinator {
         Ok(registers)
     }
 
-    /// Reads keys and keeps holding them (rule 14). Below level 14 it only reads them.
+    /// Reads keys and keeps holding them (rule 14).
     pub async fn hold_keys(
         self: &Arc<Self>,
         request: Permitted<TransactGetRequest>,
         holding: Holding,
     ) -> Result<HeldValues, Failure> {
-        if !self.consensus.maps.current().level.brings().bans {
-            return Ok((self.transact_get(request).await?, None));
-        }
         let (parts, deadline) = self.parts_of_get(request)?;
         if holding == Holding::IfDisturbed
             && let Some(snapshot) = self.read_without_holds(&parts, deadline).await?

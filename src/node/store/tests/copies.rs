@@ -40,8 +40,7 @@ fn a_version_that_came_from_a_read_and_was_replaced_counts_as_stored() {
     };
     assert!(matches!(apply(5, Origin::Read), ApplyOutcome::Changed(_)));
     assert!(matches!(apply(9, Origin::Write), ApplyOutcome::Changed(_)));
-    assert_eq!(apply(5, Origin::Write), ApplyOutcome::Unchanged, "this replica has stored it");
-    assert_eq!(apply(4, Origin::Write), ApplyOutcome::Superseded(Stamp(9)), "it never had this one");
+    assert_eq!(apply(5, Origin::Write), ApplyOutcome::Unchanged, "a write that has lost is acknowledged");
     assert_eq!(
         apply(5, Origin::Read),
         ApplyOutcome::Superseded(Stamp(9)),

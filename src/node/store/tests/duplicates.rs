@@ -8,7 +8,6 @@ use super::*;
 use crate::node::store::writer::load_requests;
 use crate::replica::mint::Minted;
 use crate::replica::requests::{Fingerprint, RememberedRequest};
-use crate::ring::release::ReleaseLevel;
 use crate::storage::StorageError;
 use crate::types::ids::{Incarnation, RequestId};
 use crate::types::limits::REQUEST_MEMORY;
@@ -19,7 +18,7 @@ use crate::version::hlc::Hlc;
 /// One home replica of a single key.
 struct Replica {
     storage: Arc<MemoryStorage>,
-    maps: watch::Sender<Arc<ClusterMap>>,
+    _maps: watch::Sender<Arc<ClusterMap>>,
     writer: Writer,
 }
 
@@ -40,7 +39,7 @@ impl Replica {
         let minter = Minter::new(NodeId(node), Incarnation(1), hlc, 0);
         let parts = writer::Parts { minter, ..samples::parts(storage.clone(), maps.subscribe()) };
         let writer = Writer::new(parts);
-        Replica { storage, maps, writer }
+        Replica { storage, _maps: maps, writer }
     }
 
     fn run<T: Send + 'static>(&self, job: impl FnOnce(job::Done<T>) -> Job) -> T {
@@ -233,26 +232,6 @@ fn a_write_that_was_not_replaced_is_kept() {
     connected.put(3, value("concurrent"), Context::new());
     isolated.repair(&connected);
     assert_eq!(connected.record().versions(), 2, "the write that was sent twice, and the concurrent one");
-}
-
-/// An older release must be able to read the directory until the level of the cluster rises. Requests from before and after
-/// that moment are both remembered, also after a restart.
-#[test]
-fn outcomes_are_packed_only_when_no_older_release_can_come_back() {
-    let mut replica = Replica::new(1);
-    replica.writer.directory_level = ReleaseLevel(2).into();
-    let has_packs = || replica.storage.get(&schema::open_pack_key(0)).expect("readable").is_some();
-    replica.put(1, value("before"), Context::new());
-    assert!(!has_packs());
-    replica.maps.send_replace(Arc::new(map(1).risen_to(ReleaseLevel(3)).expect("valid")));
-    replica.put(2, value("after"), Context::new());
-    assert!(has_packs());
-    // After a restart both are known at once, before the commit thread runs.
-    replica.writer = Writer::new(samples::parts(replica.storage.clone(), replica.maps.subscribe()));
-    let outcomes =
-        |id| replica.writer.read_requests().locate(RequestId(id)).outcomes(&*replica.writer.storage);
-    assert_eq!([1, 2, 3].map(|id| outcomes(id).iter().any(Result::is_ok)), [true, true, false]);
-    assert_eq!(replica.writer.metrics.requests_remembered.get(), 2);
 }
 
 /// A storage of which nothing can be read.

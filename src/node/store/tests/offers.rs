@@ -8,7 +8,6 @@ use super::*;
 use crate::node::store::job::{OfferedWrite, VoteTo};
 use crate::node::store::shown::Shown;
 use crate::quorum::consent::{Answer, FirmConsents, Kind, Offer, Offerer, Vote};
-use crate::quorum::inquiry;
 use crate::replica::fetch::Have;
 use crate::replica::requests::{Fingerprint, RememberedRequest, WriteOutcome};
 use crate::types::ids::{MapVersion, RequestId, TreeId};
@@ -119,7 +118,7 @@ impl Node {
         let storage_key = self.write.storage_key.to_vec();
         let outcome =
             WriteOutcome { fingerprint: Some(self.fingerprint()), stamp: self.stamp(stamp), dot: None };
-        let is_write = matches!(origin, Origin::Write | Origin::FinalWrite);
+        let is_write = origin == Origin::Write;
         let entry = is_write.then_some(RememberedRequest { id: ID, outcome });
         self.run(|done| {
             Job::Apply(Incoming { storage_key, record, bytes, origin, old_hint: None, entry }, done)
@@ -139,8 +138,8 @@ impl Node {
         self.committer.surely_shows(&self.write.storage_key, Have::of(&self.version(ID, self.stamp(stamp))))
     }
 
-    fn testimony(&self) -> inquiry::Event {
-        self.committer.testify(&*self.storage, &self.write.storage_key, ID).expect("readable").0
+    fn remembered_stamp(&self) -> Option<Stamp> {
+        self.committer.find_remembered(&*self.storage, ID).expect("readable").map(|outcome| outcome.stamp)
     }
 }
 
@@ -330,27 +329,10 @@ fn the_coordinator_consents_at_once_only_to_a_new_id_and_within_the_stored_bound
 }
 
 #[test]
-fn a_replica_with_a_newer_version_remembers_the_request_of_a_final_write() {
+fn a_replica_with_a_newer_version_remembers_the_request_of_a_write() {
     let node = Node::new();
     node.vote(OTHER, Kind::Quick, 6, true);
-    assert_eq!(node.receive(5, Origin::Write), Ok(ApplyOutcome::Superseded(node.stamp(6))));
-    assert_eq!(node.testimony(), inquiry::Event::Unaware);
-    node.receive(5, Origin::FinalWrite).expect("acknowledged");
-    assert_eq!((node.testimony(), node.get()), (inquiry::Event::Witness(node.stamp(5)), Some(6)));
-}
-
-/// An older release may have given the version too low a stamp, which only a complete copy would have noticed.
-#[test]
-fn a_replica_is_no_witness_of_what_it_has_stored_during_a_refill() {
-    for (is_refilled, origin) in
-        [(false, Origin::Copy), (true, Origin::Copy), (true, Origin::Write), (true, Origin::Page)]
-    {
-        let node = Node::new();
-        if is_refilled {
-            node.committer.refill().heard(NodeId(2), true, map(3).version, Stamp(0));
-        }
-        node.receive(5, origin).expect("stored");
-        let witness = inquiry::Event::Witness(node.stamp(5));
-        assert_eq!(node.restarted().testimony(), if is_refilled { inquiry::Event::Failed } else { witness });
-    }
+    assert_eq!(node.remembered_stamp(), None);
+    node.receive(5, Origin::Write).expect("acknowledged");
+    assert_eq!((node.remembered_stamp(), node.get()), (Some(node.stamp(5)), Some(6)));
 }

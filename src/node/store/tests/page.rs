@@ -9,7 +9,6 @@ use crate::node::store::lost::Stretch;
 use crate::quorum::omission::{DeadBy, Stride};
 use crate::rebalance::position::{self, Position};
 use crate::replica::scan::{self, PageRequest};
-use crate::ring::release::ReleaseLevel;
 use crate::storage::lsm::BLOB_BYTES_MIN;
 use crate::storage::span::Span;
 use crate::tombstone::dead_index::DeadEntry;
@@ -266,21 +265,6 @@ fn a_disk_whose_sync_is_longer_than_a_turn_gets_no_table() {
     for (sync_us, has_table) in [(500, true), (5_000, false)] {
         writer.times.note_sync(writer.clock.mono(), sync_us);
         assert_eq!(writer.prepare_table(&*writer.storage, &given).is_some(), has_table);
-    }
-}
-
-/// An older release would take XXH3 for damage.
-#[test]
-fn a_table_has_the_checksums_that_the_level_of_the_directory_allows() {
-    for (level, format) in [(10, schema::VALUE_VERSION), (11, schema::XXH3_VALUE_VERSION)] {
-        let (storage, maps, writer) = writer();
-        // A new disk begins at the first level, and follows the cluster map.
-        *writer.directory_level.lock() = ReleaseLevel::FIRST;
-        maps.send_replace(Arc::new(ClusterMap { level: ReleaseLevel(level), ..map(3) }));
-        let given = page(&[("new", record(5, false))], Position::End, Mono(u64::MAX));
-        assert_eq!(store_table(&writer, given, || {}), Ok(vec![0]));
-        assert_eq!(storage.get(&storage_key("new")).expect("readable").map(|value| value[1]), Some(format));
-        assert_eq!(stored_record(&storage, "new"), Some(record(5, false)));
     }
 }
 

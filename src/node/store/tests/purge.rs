@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::node::store::job::Purge;
-use crate::ring::release::ReleaseLevel;
 use crate::tombstone::dead_index::{DeadEntry, DeadPage};
 use crate::tombstone::probation::{Mirrored, Now};
 use crate::types::time::Mono;
@@ -50,21 +49,13 @@ fn pass_to(writer: &Writer, hour: u64) {
 }
 
 #[test]
-fn renewals_share_an_entry_unless_an_older_release_may_read_it() {
-    for (level, entries) in [(ReleaseLevel::NEWEST, 1..=2), (ReleaseLevel(13), 50..=50)] {
-        let (storage, _maps, writer) = halted(ClusterMap { level, ..map(3) });
-        *writer.directory_level.lock() = level;
-        let now = SystemClock::default().wall().0;
-        for turn in 0..50 {
-            store(
-                &writer,
-                WallMs(now + turn),
-                Payload::Value("v".into()),
-                Some(WallMs(now + turn + 3_600_000)),
-            );
-        }
-        assert!(entries.contains(&listed(&storage).len()), "level {level}: {:?}", listed(&storage));
+fn renewals_share_an_entry() {
+    let (storage, _maps, writer) = halted(map(3));
+    let now = SystemClock::default().wall().0;
+    for turn in 0..50 {
+        store(&writer, WallMs(now + turn), Payload::Value("v".into()), Some(WallMs(now + turn + 3_600_000)));
     }
+    assert!((1..=2).contains(&listed(&storage).len()), "{:?}", listed(&storage));
 }
 
 #[test]

@@ -131,8 +131,6 @@ async fn a_dropped_partition_comes_back_empty_also_after_a_restart_in_between() 
             write(node.writer(), key, 5);
         }
         node.store_last_regions();
-        assert_eq!(node.drop_trees(&[TREE], CommitMode::Thread).await, Ok(false), "the old format");
-        storage.upkeep().expect("lsm").allow_new_format();
         assert_eq!(node.drop_trees(&[TREE], CommitMode::Thread).await, Ok(true));
         assert_eq!([TREE, kept].map(|tree| sweep::count(&*storage, tree)), [0, 1]);
         if restarts {

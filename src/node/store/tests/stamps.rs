@@ -116,7 +116,7 @@ proptest! {
             prop::option::of((
                 1..6_u64,
                 2..4_u64,
-                prop::sample::select(vec![Origin::Write, Origin::FinalWrite, Origin::Read, Origin::Copy]),
+                prop::sample::select(vec![Origin::Write, Origin::Read, Origin::Copy]),
             )),
             1..12,
         ),

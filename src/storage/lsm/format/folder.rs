@@ -30,8 +30,6 @@ pub struct Folder {
     pub(super) no_cache: Arc<Cache>,
     pub(super) open_files: Arc<DescriptorTable>,
     next_id: AtomicU64,
-    /// Once it is set, it stays. Until then releases before level 7 must be able to read all files.
-    pub is_new_format: AtomicBool,
     /// While this is set, a file is deleted when nothing refers to it any more.
     pub deletes_files: AtomicBool,
     /// The files in which a read has found damage, by id, with the error.
@@ -46,7 +44,6 @@ impl Folder {
             no_cache: Arc::new(Cache::with_capacity_bytes(0)),
             open_files: Arc::new(DescriptorTable::new(open_files)),
             next_id: AtomicU64::new(1),
-            is_new_format: AtomicBool::new(false),
             deletes_files: AtomicBool::new(false),
             suspects: Mutex::default(),
         })
@@ -59,10 +56,6 @@ impl Folder {
 
     pub fn note_used(&self, id: u64) {
         self.next_id.fetch_max(id.saturating_add(1), Ordering::Relaxed);
-    }
-
-    pub fn is_new_format(&self) -> bool {
-        self.is_new_format.load(Ordering::Acquire)
     }
 
     /// Drops the cached blocks of all files but these and their companions. Otherwise the blocks of deleted files would slowly

@@ -78,14 +78,12 @@ impl Folder {
         writer = writer
             .use_data_block_restart_interval(WHOLE_KEY_EVERY)
             .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
-        if self.is_new_format() {
-            let block_bytes = match kind {
-                Kind::Fresh | Kind::Merged => BLOCK_BYTES,
-                Kind::Blobs => 1,
-                Kind::Companion => COMPANION_BLOCK_BYTES,
-            };
-            writer = writer.use_data_block_compression(CompressionType::Lz4).use_data_block_size(block_bytes);
-        }
+        let block_bytes = match kind {
+            Kind::Fresh | Kind::Merged => BLOCK_BYTES,
+            Kind::Blobs => 1,
+            Kind::Companion => COMPANION_BLOCK_BYTES,
+        };
+        writer = writer.use_data_block_compression(CompressionType::Lz4).use_data_block_size(block_bytes);
         if kind != Kind::Fresh {
             writer = writer.use_partitioned_index().use_partitioned_filter();
         }

@@ -9,7 +9,6 @@ fn open_with_heads(dir: &Path) -> Lsm {
     // Without a row cache each answer comes from the files.
     let mut engine = Lsm::open(dir, 0, 16).expect("opened");
     engine.disk.unit = 20_000;
-    engine.allow_new_format();
     engine.allow_companions(|_, value| value.get(..4));
     engine
 }

@@ -56,74 +56,70 @@ fn refill(engine: &Lsm, model: &mut Model) {
 /// Each byte of each file is changed in turn, and each file is cut short and removed.
 #[test]
 fn damage_is_never_a_wrong_answer_and_the_check_finds_all_that_a_read_finds() {
-    for open in [open_as_it_is, open] {
-        let dir = tempfile::tempdir().expect("a directory");
-        let engine = open(dir.path()).expect("opened");
-        let mut model = Model::new();
-        add_merged(&engine, &mut model, values(0..3, 1));
-        add(&engine, &mut model, [(0, None), (1, Some(b"new".to_vec()))]);
-        drop(engine);
-        let check = |what: &str| {
-            let engine = match open(dir.path()) {
-                Err(StorageError::Corrupt(_)) => return true,
-                opened => opened.expect(what),
-            };
-            let gets = (0..4).map(|n| engine.read(&key(n)).map(|got| got.as_ref() == model.get(&key(n))));
-            let results: Vec<_> = gets.chain([all(&engine).map(|all| all == model)]).collect();
-            let is_right = |result: &_| matches!(result, Ok(true) | Err(StorageError::Corrupt(_)));
-            assert!(results.iter().all(is_right), "{what}: {results:?}");
-            let is_found =
-                engine.tree.snapshot().tables().any(|(_, table)| table.file.check(0, 1 << 20).is_err());
-            assert_eq!(is_found, results.iter().any(Result::is_err), "{what}");
-            is_found
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    add_merged(&engine, &mut model, values(0..3, 1));
+    add(&engine, &mut model, [(0, None), (1, Some(b"new".to_vec()))]);
+    drop(engine);
+    let check = |what: &str| {
+        let engine = match open(dir.path()) {
+            Err(StorageError::Corrupt(_)) => return true,
+            opened => opened.expect(what),
         };
-        let paths =
-            fs::read_dir(dir.path().join(FOLDER)).expect("listed").map(|entry| entry.expect("one").path());
-        for path in paths.collect::<Vec<_>>() {
-            let whole = fs::read(&path).expect("read");
-            for at in (0..whole.len()).step_by(effort(7, 1)) {
-                let mut bytes = whole.clone();
-                bytes[at] ^= 0x80 | 1 << (at % 8);
-                fs::write(&path, bytes).expect("written");
-                check(&format!("{} at {at}", path.display()));
-            }
-            fs::write(&path, &whole[..whole.len() / 2]).expect("written");
-            assert!(check("a short file"), "{}", path.display());
-            fs::remove_file(&path).expect("removed");
-            assert!(check("a missing file"), "{}", path.display());
-            fs::write(&path, whole).expect("written");
+        let gets = (0..4).map(|n| engine.read(&key(n)).map(|got| got.as_ref() == model.get(&key(n))));
+        let results: Vec<_> = gets.chain([all(&engine).map(|all| all == model)]).collect();
+        let is_right = |result: &_| matches!(result, Ok(true) | Err(StorageError::Corrupt(_)));
+        assert!(results.iter().all(is_right), "{what}: {results:?}");
+        let is_found =
+            engine.tree.snapshot().tables().any(|(_, table)| table.file.check(0, 1 << 20).is_err());
+        assert_eq!(is_found, results.iter().any(Result::is_err), "{what}");
+        is_found
+    };
+    let paths =
+        fs::read_dir(dir.path().join(FOLDER)).expect("listed").map(|entry| entry.expect("one").path());
+    for path in paths.collect::<Vec<_>>() {
+        let whole = fs::read(&path).expect("read");
+        for at in (0..whole.len()).step_by(effort(7, 1)) {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 0x80 | 1 << (at % 8);
+            fs::write(&path, bytes).expect("written");
+            check(&format!("{} at {at}", path.display()));
         }
-        assert!(!check("all files are whole again"));
+        fs::write(&path, &whole[..whole.len() / 2]).expect("written");
+        assert!(check("a short file"), "{}", path.display());
+        fs::remove_file(&path).expect("removed");
+        assert!(check("a missing file"), "{}", path.display());
+        fs::write(&path, whole).expect("written");
     }
+    assert!(!check("all files are whole again"));
 }
 
 #[test]
 fn a_lost_block_hides_older_values_through_merges_and_restarts_until_it_is_refilled() {
-    for open in [open_as_it_is, open] {
-        let dir = tempfile::tempdir().expect("a directory");
-        let engine = open(dir.path()).expect("opened");
-        let mut model = Model::new();
-        add_merged(&engine, &mut model, values(0..2_000, 0));
-        add(&engine, &mut model, (0..2_000).step_by(4).map(|n| (n, (n % 8 > 0).then(|| vec![1; 500]))));
-        let file = engine.tree.snapshot().tables().last().expect("the newest").1.file.info;
-        flip(&path(dir.path(), file.id), file.item_bytes / 2);
-        check_files(&engine);
-        let lost = lost_keys(&engine, &model, 2_000);
-        assert!((10..80).contains(&lost.len()), "only the keys of one block are lost: {lost:?}");
-        assert_eq!(all(&engine), Err(StorageError::Lost));
-        let [LostRange { span, .. }] = &engine.lost()[..] else { panic!("one range") };
-        scan(&engine, Bound::Unbounded, Bound::Excluded(&span.from), true).expect("sound");
-        scan(&engine, Bound::Included(&span.to), Bound::Unbounded, false).expect("sound");
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("opened");
+    let mut model = Model::new();
+    add_merged(&engine, &mut model, values(0..2_000, 0));
+    add(&engine, &mut model, (0..2_000).step_by(4).map(|n| (n, (n % 8 > 0).then(|| vec![1; 500]))));
+    let file = engine.tree.snapshot().tables().last().expect("the newest").1.file.info;
+    flip(&path(dir.path(), file.id), file.item_bytes / 2);
+    check_files(&engine);
+    let lost = lost_keys(&engine, &model, 2_000);
+    assert!((10..80).contains(&lost.len()), "only the keys of one block are lost: {lost:?}");
+    assert_eq!(all(&engine), Err(StorageError::Lost));
+    let [LostRange { span, .. }] = &engine.lost()[..] else { panic!("one range") };
+    scan(&engine, Bound::Unbounded, Bound::Excluded(&span.from), true).expect("sound");
+    scan(&engine, Bound::Included(&span.to), Bound::Unbounded, false).expect("sound");
 
-        add(&engine, &mut model, [(lost[0], None), (lost[1], Some(vec![2]))]);
-        compact(&engine, Reason::Room);
-        drop(engine);
-        let engine = open(dir.path()).expect("opened again");
-        assert_eq!(lost_keys(&engine, &model, 2_000), lost[2..]);
-        refill(&engine, &mut model);
-        assert_eq!(all(&engine), Ok(model));
-        assert!(!path(dir.path(), file.id).exists());
-    }
+    add(&engine, &mut model, [(lost[0], None), (lost[1], Some(vec![2]))]);
+    compact(&engine, Reason::Room);
+    drop(engine);
+    let engine = open(dir.path()).expect("opened again");
+    assert_eq!(lost_keys(&engine, &model, 2_000), lost[2..]);
+    refill(&engine, &mut model);
+    assert_eq!(all(&engine), Ok(model));
+    assert!(!path(dir.path(), file.id).exists());
 }
 
 #[test]

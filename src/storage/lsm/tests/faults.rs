@@ -50,7 +50,6 @@ enum Step {
     DropSpans,
     /// Adds a table of new keys past the log.
     Ingest,
-    NewFormat,
     Kill,
     Stop,
 }
@@ -58,13 +57,13 @@ use Step::*;
 
 const WORKLOAD: &[&[Step]] = &[
     &[Fill, Commit, Small, Small, Commit, Flush, Small, Flush, Merge, Small, Commit, Small, Kill],
-    &[Large, Commit, Stop, NewFormat, Small, Large, Flush, Fill, Commit, DropSpans, Small, Commit, Kill],
+    &[Large, Commit, Stop, Small, Large, Flush, Fill, Commit, DropSpans, Small, Commit, Kill],
     &[Large, Small, Flush, Merge, Fill, DropSpans, Small, Ingest, Large, Large, Large, Commit, Small, Commit],
 ];
 /// The third flush puts the merge behind. The kill leaves runs that were cut in several places.
 const WORKLOAD_OF_RANGES: &[&[Step]] = &[
-    &[NewFormat, Wide, Flush, Wide, Flush, BeginMerge, Wide, Flush, MergeOnce, Small, Commit, Kill],
-    &[NewFormat, BeginMerge, Wide, Flush, Merge, Small, Commit],
+    &[Wide, Flush, Wide, Flush, BeginMerge, Wide, Flush, MergeOnce, Small, Commit, Kill],
+    &[BeginMerge, Wide, Flush, Merge, Small, Commit],
     &[Small, Flush, Small, Small, Flush, MergeNewest, Small, Commit],
 ];
 /// The last write goes to a segment that the process before may have made.
@@ -78,17 +77,16 @@ struct Client {
     states: Vec<Model>,
     /// The position of the last state that was acknowledged.
     acknowledged: usize,
-    is_new_format: bool,
     threads: usize,
 }
 
 impl Client {
     fn new(seed: u64, threads: usize) -> Client {
-        Client { random: seed, states: vec![Model::new()], acknowledged: 0, is_new_format: false, threads }
+        Client { random: seed, states: vec![Model::new()], acknowledged: 0, threads }
     }
 
     fn open(&self, dir: &Path) -> Result<Logged<Lsm>, StorageError> {
-        let mut engine = if self.is_new_format { open(dir) } else { open_as_it_is(dir) }?;
+        let mut engine = open(dir)?;
         if self.threads == 1 {
             // So a `Fill` is written in bulk. Such writes are not divided among threads.
             engine.piece_bytes = 400;
@@ -199,10 +197,6 @@ impl Client {
             }
             DropSpans => self.drop_spans(storage)?,
             Ingest => self.ingest(storage)?,
-            NewFormat => {
-                self.is_new_format = true;
-                storage.allow_new_format();
-            }
             Kill => *running = None,
             Stop => running.take().expect("it was started").close().map(|()| self.acknowledge())?,
         }

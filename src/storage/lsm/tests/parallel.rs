@@ -35,17 +35,15 @@ fn fall_behind(engine: &Lsm, model: &mut Model) {
 }
 
 #[test]
-fn a_flush_is_divided_if_it_is_large_and_the_format_is_new() {
+fn a_flush_is_divided_if_it_is_large() {
     let dir = tempfile::tempdir().expect("a directory");
-    let engine = open_as_it_is(dir.path()).expect("opened").with_threads(4);
+    let engine = open(dir.path()).expect("opened").with_threads(4);
     let mut model = Model::new();
-    add(&engine, &mut model, values(0..400, 0));
-    engine.allow_new_format();
     add(&engine, &mut model, values(0..20, 1));
     add(&engine, &mut model, (20..24).map(|n| (n, Some(vec![2; BLOB_BYTES_MIN]))));
     add(&engine, &mut model, values(30..70, 3));
     add(&engine, &mut model, values(100..500, 4));
-    assert_eq!(tables_in_runs(&engine), [4, 2, 1, 1, 1]);
+    assert_eq!(tables_in_runs(&engine), [4, 2, 1, 1]);
     let snapshot = engine.tree.snapshot();
     let (_, newest) = snapshot.newest_first().next().expect("a run");
     assert!(newest.tables.iter().all(|table| table.size().items == 100));
@@ -106,20 +104,6 @@ fn several_threads_leave_cold_tables_alone() {
     let after = ids(&engine);
     assert!(before.iter().filter(|id| !after.contains(id)).count() <= 3, "{before:?} became {after:?}");
     assert_eq!(all(&engine), Ok(model));
-}
-
-#[test]
-fn the_old_format_is_merged_on_one_thread() {
-    let [one, four] = [1, 4].map(|threads| {
-        let dir = tempfile::tempdir().expect("a directory");
-        let engine = open_as_it_is(dir.path()).expect("opened").with_threads(threads);
-        add_merged(&engine, &mut Model::new(), values(0..400, 0));
-        add(&engine, &mut Model::new(), values(0..400, 1));
-        engine.compact_anyway().expect("begun");
-        add(&engine, &mut Model::new(), values(0..400, 2));
-        files_of_step(&engine)
-    });
-    assert_eq!(one, four);
 }
 
 #[test]

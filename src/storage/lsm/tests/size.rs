@@ -158,12 +158,3 @@ fn many_small_tables_of_bulk_writes_are_joined() {
     settle(&engine);
     assert_eq!((ids(&engine).len(), all(&engine)), (1, Ok(model)));
 }
-
-#[test]
-fn the_small_tables_of_the_old_format_are_left_alone() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let engine = open_as_it_is(dir.path()).expect("opened");
-    add(&engine, &mut Model::new(), [(0, None)]);
-    add(&engine, &mut Model::new(), (0..270).map(|n| (n, Some(vec![7; 2_000]))));
-    assert!((0..300).any(|_| step(&engine, Reason::Room) == Ok(CompactionStep::Idle)), "merges never end");
-}

@@ -424,7 +424,7 @@ async fn bench_has_the_workloads_of_ycsb() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bench_names_its_puts_as_clients_do() {
     let world = World::new().await;
-    for (option, named) in [(&[][..], true), (&["--named"], true), (&["--unnamed"], false)] {
+    for (option, named) in [(&[][..], true), (&["--unnamed"], false)] {
         lock(&world.shared).put_ids.clear();
         let done = world.run(&[&BENCH[..], &["--workload", "put", "-o", "json"], option].concat()).await;
         assert_eq!(done.exits(0).json()["named"], named);
@@ -433,7 +433,7 @@ async fn bench_names_its_puts_as_clients_do() {
     }
 }
 
-/// The fake node does not tell its build, like a node of an older release.
+/// The fake node does not tell its build.
 #[tokio::test(flavor = "multi_thread")]
 async fn bench_measures_nodes_of_an_unknown_build() {
     let world = World::new().await;

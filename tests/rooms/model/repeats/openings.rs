@@ -44,7 +44,7 @@ pub const STORED_ONCE: &[Step] = &[Begin(W, A, Behind), Deliver(0, B)];
 pub const OVERRULED: &[Step] = &[Begin(W, A, Behind), Patience(1), Deliver(1, C), Deliver(1, C)];
 
 #[test]
-fn a_slow_clock_does_not_lose_against_an_earlier_write() {
+fn f16_a_slow_clock_does_not_lose_against_an_earlier_write() {
     let setup = Setup { earlier_write: AC, ..ONCE };
     let begun: &[Step] = &[Begin(W, B, Behind)];
     check(setup, &[begun], 3, &[Canary::SupersededIgnored], &[]);

@@ -6,9 +6,8 @@ use quoral::machine::Machine as _;
 use quoral::quorum::transaction::bans::{Ban, OwnAttempts};
 use quoral::quorum::transaction::finisher::{self, Ending, Finisher, Goal, MetHold};
 use quoral::quorum::transaction::hold_in_the_way;
-use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State};
+use quoral::quorum::transaction::ledger::{Call, CallResult, Entry, Participant, State, Swap};
 use quoral::quorum::transaction::messages::{Answer, Effect, Event, HoldState, Plan};
-use quoral::quorum::transaction::opening_runner::OpeningRunner;
 use quoral::quorum::transaction::runner::Runner;
 use quoral::types::error::Applied;
 use quoral::types::ids::{IdReuse, KeyspaceId, NodeId, Nonce, RequestId};
@@ -36,17 +35,11 @@ pub struct Request {
 }
 
 #[derive(Clone, Hash)]
-enum AnyRunner {
-    Usual(Runner),
-    Opening(OpeningRunner),
-}
-
-#[derive(Clone, Hash)]
 pub struct Actor {
     pub role: Role,
     pub node: NodeId,
     setup: Setup,
-    runner: Option<AnyRunner>,
+    runner: Option<Runner>,
     attempts: OwnAttempts,
     finisher: Option<(Finisher, Holder)>,
     /// The call to which the requests belong.
@@ -86,9 +79,7 @@ fn add(amount: i64) -> Mutation {
 }
 
 impl Actor {
-    pub fn new(setup: Setup, number: usize) -> Actor {
-        let role = setup.roles[number];
-        let node = NodeId(number as u64);
+    pub fn new(setup: Setup, role: Role, node: NodeId) -> Actor {
         let (runner, finisher, call, requests, sent, forsaken, seen, answer, told) = Default::default();
         let attempts = OwnAttempts::new(Nonce(0));
         let mut actor = Actor {
@@ -108,10 +99,7 @@ impl Actor {
         };
         match role {
             Role::Transact | Role::Rival | Role::Script => {
-                actor.runner = Some(match actor.opens() {
-                    true => AnyRunner::Opening(OpeningRunner::new(actor.plan())),
-                    false => AnyRunner::Usual(Runner::new(actor.plan())),
-                });
+                actor.runner = Some(Runner::new(actor.plan()));
                 actor.step_runner(Event::Start);
             }
             Role::Job => actor.finish(Holder::named(actor.token(), AttemptId(0)), Goal::All(Duration::MAX)),
@@ -119,6 +107,23 @@ impl Actor {
             Role::Write | Role::Get | Role::Snapshot(_) => actor.ask_key(),
         }
         actor
+    }
+
+    /// What a runner below level 14 has done for the first transaction before it died, in order: it has opened
+    /// the record, taken both holds, committed, and released the first key.
+    pub fn steps_of_dead_runner(setup: Setup, opened: Stamp) -> Vec<Request> {
+        let mut dead = Actor::new(setup, Role::Transact, NodeId(9));
+        dead.requests.clear();
+        let entry = dead.plan().entry;
+        let holder = Holder::named(dead.token(), entry.attempt);
+        let committed = Entry { state: State::Committed(vec![None; 2]), ..entry.clone() };
+        let release = committed.release(dead.token());
+        dead.call(dead.token(), Call::Swap(Swap { replaces: None, entry }));
+        dead.hold(0, holder, false);
+        dead.hold(1, holder, false);
+        dead.call(dead.token(), Call::Swap(Swap { replaces: Some(opened), entry: committed }));
+        dead.send(0, Command::Release(release));
+        dead.requests
     }
 
     /// The number of its transaction.
@@ -132,10 +137,6 @@ impl Actor {
 
     pub fn is_idle_purge(&self) -> bool {
         self.role == Role::Purge && self.seen.is_empty()
-    }
-
-    pub fn opens(&self) -> bool {
-        (self.node.0 as usize) < self.setup.opening
     }
 
     /// What its node says about a ban of one of its attempts.
@@ -155,7 +156,7 @@ impl Actor {
             state: State::Open,
             fingerprint: [0; 16],
             // Without a repeat, the record is deleted as early as it can be. One of two runners stays named, or neither would repeat the other.
-            is_named: self.setup.roles.starts_with(&[Role::Transact; 2])
+            is_named: (self.setup.roles.starts_with(&[Role::Transact; 2]) || self.setup.left_steps > 0)
                 && !(self.breaks(Rule::RefusalAsksLedger) && self.node == NodeId(1)),
             keys: vec![participant(0), participant(1)],
             runner: self.node,
@@ -228,12 +229,7 @@ impl Actor {
             Call::Read => self.send(ledger, Command::Read),
             Call::Swap(swap) => {
                 let mut write = swap.write(self.attempt());
-                if self.breaks(Rule::OpenBeforeHolds) && swap.entry.state == State::Open {
-                    write.mutation = Mutation::Check;
-                }
-                if self.breaks(Rule::OpenBeforeHolds)
-                    || (self.breaks(Rule::DecisionIsConditional) && self.runner.is_some())
-                {
+                if self.breaks(Rule::DecisionIsConditional) && self.runner.is_some() {
                     write.condition = None;
                 }
                 self.send(ledger, Command::Write(write));
@@ -241,9 +237,6 @@ impl Actor {
             Call::Release(keys, release) => {
                 for held in keys {
                     self.send(held.key.partition_key()[0].into(), Command::Release(*release));
-                }
-                if self.breaks(Rule::SuccessAfterReleases) {
-                    self.answer = Some(Answer::Committed(Vec::new()));
                 }
                 if self.breaks(Rule::RecordOutlivesHolds) {
                     let expiry = self.write(Mutation::Delete, None);
@@ -257,10 +250,7 @@ impl Actor {
 
     fn step_runner(&mut self, event: Event) {
         let mut effects = Vec::new();
-        match self.runner.as_mut().expect("a runner") {
-            AnyRunner::Usual(runner) => runner.checked_step(Mono(0), event, &mut effects),
-            AnyRunner::Opening(runner) => runner.checked_step(Mono(0), event, &mut effects),
-        }
+        self.runner.as_mut().expect("a runner").checked_step(Mono(0), event, &mut effects);
         for effect in effects {
             match effect {
                 Effect::Answer(answer) => self.answer = Some(answer),
@@ -377,7 +367,7 @@ impl Actor {
     }
 
     fn hold_state(&self, request: Request) -> HoldState {
-        let was_sent_twice = request.was_sent_twice() && !self.breaks(Rule::SecondSendingEndsAttempt);
+        let was_sent_twice = request.was_sent_twice();
         let Some(mut result) = request.result.flatten() else { return HoldState::Failed(Applied::Maybe) };
         if self.breaks(Rule::HoldsTellStamps) {
             result.found.stamp = Stamp::default();

@@ -7,8 +7,6 @@
 mod actor;
 mod world;
 
-use quoral::effort::ci_effort;
-
 use self::Role::{Get, Job, Purge, Rival, Script, Snapshot, Transact, Write};
 use super::{assert_found, assert_sound, effort};
 
@@ -60,7 +58,6 @@ pub enum Rule {
     PassesAreApart,
     RefusalIsRecorded,
     KeysAreAwaitedInOrder,
-    SecondSendingEndsAttempt,
     DoubtNeedsBan,
     BansStay,
     LiftAsksRunner,
@@ -68,9 +65,7 @@ pub enum Rule {
     AmendsOwnHold,
     CommitAwaitsAmendments,
     HoldsTellStamps,
-    /// The next three are those below level 14.
-    OpenBeforeHolds,
-    SuccessAfterReleases,
+    /// This rule is for opened records.
     RecordOutlivesHolds,
 }
 
@@ -79,8 +74,8 @@ pub struct Setup {
     roles: &'static [Role],
     faults: u8,
     check: Option<Check>,
-    /// So many of the first actors open their records, as below level 14.
-    opening: usize,
+    /// How many of [`actor::Actor::steps_of_dead_runner`] the data has at the start.
+    left_steps: usize,
     has_feed: bool,
     is_id_final: bool,
     /// Otherwise a ban is removed as soon as that is allowed, which is the worst case for a late commit, and takes fewer states.
@@ -109,7 +104,7 @@ const fn setup(roles: &'static [Role], faults: u8) -> Setup {
         roles,
         faults,
         check: None,
-        opening: 0,
+        left_steps: 0,
         has_feed: false,
         is_id_final: true,
         lifts_at_any_time: false,
@@ -125,30 +120,17 @@ const CREATED: Setup =
 const SNAPSHOT: Setup = setup(&[Transact, Snapshot(0), Snapshot(1)], 0);
 const FED: Setup = Setup { has_feed: true, ..setup(&[Transact, Transact], 0) };
 
-const fn opening(setup: Setup) -> Setup {
-    Setup { opening: usize::MAX, ..setup }
-}
-
-fn assert_sound_at_both_levels(setup: Setup) {
-    assert_sound(setup, TO_THE_END, 100);
-    assert_sound(opening(setup), TO_THE_END, 100);
-}
-
 #[test]
-fn a_transaction_is_atomic_beside_writes_reads_and_the_job() {
-    assert_sound_at_both_levels(CHECKED);
-    if ci_effort(false, true) {
-        assert_sound(opening(setup(&[Transact, Write, Job], effort(0, 1))), TO_THE_END, 100);
-    }
-    assert_sound(opening(setup(&[Transact, Job], effort(1, 2))), TO_THE_END, 100);
+fn a_transaction_is_atomic_beside_writes_and_reads() {
+    assert_sound(CHECKED, TO_THE_END, 100);
     for roles in [&[Transact, Write], &[Transact, Get]] {
-        assert_sound_at_both_levels(setup(roles, effort(1, 2)));
+        assert_sound(setup(roles, effort(1, 2)), TO_THE_END, 100);
     }
 }
 
 #[test]
 fn two_equal_passes_of_gets_are_a_snapshot() {
-    assert_sound_at_both_levels(Setup { faults: effort(1, 2), ..SNAPSHOT });
+    assert_sound(Setup { faults: effort(1, 2), ..SNAPSHOT }, TO_THE_END, 100);
     assert_sound(setup(&[Transact, Snapshot(0), Snapshot(1), Purge], 0), TO_THE_END, 100);
     if effort(false, true) {
         assert_sound(setup(&[Transact, Rival, Snapshot(0), Snapshot(1)], 0), TO_THE_END, 100);
@@ -158,14 +140,12 @@ fn two_equal_passes_of_gets_are_a_snapshot() {
 
 #[test]
 fn repeats_and_rivals_apply_once_and_do_not_deadlock() {
-    assert_sound_at_both_levels(setup(&[Transact, Transact], effort(0, 1)));
-    assert_sound_at_both_levels(setup(&[Transact, Rival], effort(0, 1)));
-    assert_sound(Setup { opening: 1, ..setup(&[Transact, Transact], effort(0, 1)) }, TO_THE_END, 100);
+    assert_sound(setup(&[Transact, Transact], effort(0, 1)), TO_THE_END, 100);
+    assert_sound(setup(&[Transact, Rival], effort(0, 1)), TO_THE_END, 100);
     assert_sound(CREATED, TO_THE_END, 100);
     assert_sound(FED, TO_THE_END, 100);
     if effort(false, true) {
-        assert_sound_at_both_levels(REFUSED);
-        assert_sound(Setup { opening: 1, ..setup(&[Transact, Transact, Write], 0) }, TO_THE_END, 100);
+        assert_sound(REFUSED, TO_THE_END, 100);
     }
 }
 
@@ -200,8 +180,8 @@ fn assert_needed(rule: Rule, setup: Setup, flaw: Flaw) {
     assert_found(Setup { broken: Some(rule), ..setup }, TO_THE_END, flaw);
 }
 
-/// The rules that hold with and without an open record.
-fn assert_common_rules_are_needed(level: fn(Setup) -> Setup) {
+#[test]
+fn each_rule_of_transactions_is_needed() {
     for (rule, setup, flaw) in [
         (Rule::HoldHasOneId, setup(&[Transact, Get], 1), Flaw::Surplus),
         (Rule::CheckHolds, CHECKED, Flaw::FalseCondition),
@@ -212,15 +192,6 @@ fn assert_common_rules_are_needed(level: fn(Setup) -> Setup) {
         (Rule::PassesAreApart, SNAPSHOT, Flaw::TornRead),
         (Rule::RefusalIsRecorded, REFUSED, Flaw::WrongAnswer),
         (Rule::KeysAreAwaitedInOrder, setup(&[Transact, Rival], 0), Flaw::Deadlock),
-    ] {
-        assert_needed(rule, level(setup), flaw);
-    }
-}
-
-#[test]
-fn each_rule_of_transactions_is_needed() {
-    assert_common_rules_are_needed(|setup| setup);
-    for (rule, setup, flaw) in [
         (Rule::BanBeforeDrop, setup(&[Transact, Write], 0), Flaw::Lost),
         (Rule::RefusalAsksLedger, CREATED, Flaw::WrongAnswer),
         (Rule::FeedAwaitsReleases, FED, Flaw::WrongAnswer),
@@ -242,17 +213,16 @@ fn each_rule_of_transactions_is_needed() {
 }
 
 #[test]
-fn each_rule_of_opened_records_is_needed() {
-    assert_common_rules_are_needed(opening);
-    // Without an open record, the receipt of the second sending is a second guard.
-    if effort(false, true) {
-        assert_needed(
-            Rule::SecondSendingEndsAttempt,
-            opening(setup(&[Transact, Transact], 1)),
-            Flaw::Surplus,
-        );
+fn an_opened_transaction_of_old_data_ends_whole() {
+    // Only the job releases the keys that no request meets.
+    let searches: [&[Role]; 5] =
+        [&[Write, Job], &[Get, Job], &[Transact, Job], &[Rival, Job], &[Snapshot(0), Snapshot(1), Job]];
+    for left_steps in 1..=5 {
+        for roles in searches {
+            assert_sound(Setup { left_steps, ..setup(roles, effort(0, 1)) }, TO_THE_END, 3);
+        }
     }
-    assert_needed(Rule::OpenBeforeHolds, opening(setup(&[Transact, Get], 0)), Flaw::Lost);
-    assert_needed(Rule::SuccessAfterReleases, opening(setup(&[Transact], 0)), Flaw::WrongAnswer);
-    assert_needed(Rule::RecordOutlivesHolds, opening(setup(&[Transact, Get], 0)), Flaw::Lost);
+    let committed = Setup { left_steps: 4, ..setup(&[Get, Job], 0) };
+    assert_needed(Rule::RecordOutlivesHolds, committed, Flaw::Lost);
+    assert_needed(Rule::ReadAsksLedger, committed, Flaw::StaleRead);
 }

@@ -48,9 +48,10 @@ impl Start for Setup {
     type World = Cluster;
 
     fn start(self) -> Cluster {
-        let actors = (0..self.roles.len()).map(|number| Shared::new(Actor::new(self, number))).collect();
+        let actor = |(role, node): (&Role, u64)| Shared::new(Actor::new(self, *role, NodeId(node)));
+        let actors = self.roles.iter().zip(0..).map(actor).collect();
         let (records, late, faults, committed, is_purged, get_must_see, flaw_of_commit) = Default::default();
-        Cluster {
+        let mut cluster = Cluster {
             setup: self,
             records,
             actors,
@@ -60,7 +61,12 @@ impl Start for Setup {
             is_purged,
             get_must_see,
             flaw_of_commit,
+        };
+        for step in 0..self.left_steps {
+            let steps = Actor::steps_of_dead_runner(self, cluster.register(LEDGER).stamp);
+            assert!(cluster.run(&steps[step]).outcome.is_ok_and(|outcome| outcome.has_effect()), "{step}");
         }
+        cluster
     }
 }
 
@@ -240,7 +246,7 @@ impl Cluster {
         let transaction = actor.transaction();
         let commits = &self.committed[transaction];
         let is_right = match actor.answer {
-            Some(Answer::Committed(_)) if actor.opens() || self.setup.has_feed => {
+            Some(Answer::Committed(_)) if self.setup.has_feed => {
                 self.changed_by(transaction).all(|key| times_applied(key, transaction) == 1)
             }
             Some(Answer::Committed(_)) => !commits.is_empty(),

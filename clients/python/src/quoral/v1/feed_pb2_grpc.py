@@ -72,7 +72,7 @@ class FeedServicer(object):
     def CatchUp(self, request, context):
         """Lets a backup get whole transactions. The first call makes the nodes note the keys of each transaction. Each later one
         reads some keys, and then returns those that were noted since the call before. It can be repeated. It needs the right
-        `read` for the whole of each keyspace. A cluster that has run a transaction needs level 14.
+        `read` for the whole of each keyspace.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

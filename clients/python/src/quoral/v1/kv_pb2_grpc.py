@@ -186,7 +186,7 @@ class KvServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PutTyped(self, request, context):
-        """Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace, level 9 and the
+        """Writes a collection of the Redis front end, as a get or a scan has returned it. It needs a `cas` keyspace and the
         right `write`. It has no condition, so `applied` is true.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -194,7 +194,7 @@ class KvServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Transact(self, request, context):
-        """The next two calls need level 13, and take 1 to 100 different keys of any `cas` keyspaces. They return UNAVAILABLE if other
+        """The next two calls take 1 to 100 different keys of any `cas` keyspaces. They return UNAVAILABLE if other
         transactions held a key for too long. The request has then changed nothing, and can be sent again.
 
         Changes several keys together or not at all. A condition that does not hold is no error: the answer says which one.
