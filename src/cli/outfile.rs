@@ -56,7 +56,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     write_with_mode(path, bytes, PRIVATE)
 }
 
-/// Like [`write`], for contents that have no keys or values. The umask decides who may read a new file.
+/// Like [`write()`], for contents that have no keys or values. The umask decides who may read a new file.
 pub fn write_public(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     write_with_mode(path, bytes, 0o666)
 }
