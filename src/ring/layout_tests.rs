@@ -305,7 +305,10 @@ proptest! {
         }
         for bytes in [bytes, [&[MAP_MARKER, MAP_FORMAT], junk.as_slice()].concat()] {
             if let Ok(map) = ClusterMap::decode(&bytes) {
-                prop_assert_eq!(map.encode(), bytes);
+                // A map of an older format is written in the present one, unless it is a first map.
+                let written = map.encode();
+                prop_assert!(written == bytes || (written[1] > bytes[1] && map.version != MapVersion(1)));
+                prop_assert_eq!(&ClusterMap::decode(&written), &Ok(map.clone()));
                 let keyspace = &map.keyspaces.first().cloned();
                 for partition in map.partitions.all() {
                     if let Some(keyspace) = keyspace {
