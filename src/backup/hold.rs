@@ -23,7 +23,7 @@ pub const BACKUP_WITHIN: Duration = Duration::from_secs(7 * 86_400);
 /// A stopped restore waits for a person.
 const RESTORE_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 
-/// The version of holds. Release 0.5.0 refuses a greater one.
+/// The format of the files of holds. It stays 1, because release 0.5.0 refuses a greater one.
 const FORMAT: u32 = 1;
 
 /// The content of a hold. The names of the fields are a stored format.

@@ -54,8 +54,8 @@
 //!
 //! # The format
 //!
-//! Manifests and the files of chains say format 4. Those of the formats 1 to 3 are read in the same way, because
-//! they only lack some kinds of data. `tests/process/backup/format-*` are the fixtures.
+//! New manifests and segments have format 4. The same code reads the formats 1 to 3, which only lack some
+//! kinds of data. `tests/process/backup/format-*` are the fixtures.
 //!
 //! - `manifests/NUMBER-ENDED-HASH.json` is one backup (`manifest.rs`). If it is lost, the backup looks like one that was stopped, and a
 //!   restore takes the one before. So a restore always prints its marks.

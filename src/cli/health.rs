@@ -189,7 +189,7 @@ async fn ready_node(node: &proto::NodeStatus, global: &Global) -> Result<Client,
 async fn has_links(client: &Client) -> Result<(), CliError> {
     let check = |channel, _| async move {
         match HealthClient::new(channel).check(HealthCheckRequest { service: HAS_LINKS.into() }).await {
-            // A node of release 0.5.0 does not tell, and must not hold up a rolling upgrade.
+            // Release 0.5.0 has no health check for links. Its nodes pass, or no rolling upgrade could begin.
             Err(status) if status.code() == tonic::Code::NotFound => {
                 Ok(tonic::Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
             }

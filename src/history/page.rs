@@ -24,7 +24,7 @@ use crate::version::payload::Payload;
 
 /// The first byte of an encoded page.
 const FORMAT: u8 = 1;
-/// That of a page with doubts, which follow its other fields.
+/// The format of a page that lists, after its other fields, the changes whose dates are in doubt.
 const DOUBTS_FORMAT: u8 = 2;
 /// So many pages share a partition key. Their filer talks to the same replicas for a while, and still all nodes get their share.
 const PAGES_TOGETHER: u32 = 1_024;

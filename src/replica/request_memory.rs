@@ -124,7 +124,7 @@ impl RequestMemory {
         }
     }
 
-    /// Adds outcomes to the batch that stores their versions.
+    /// Adds the outcomes of writes to the batch that stores these writes, so that both are durable together.
     pub fn remember(&self, requests: &[RememberedRequest], now: WallMs, batch: &mut Batch) {
         match &self.packs {
             Some(packs) => packs.remember(requests, batch),

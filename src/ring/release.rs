@@ -96,7 +96,7 @@ pub struct Spoken {
 impl Spoken {
     /// What this release speaks.
     pub const OWN: Spoken = Spoken { oldest: ReleaseLevel::OLDEST, newest: ReleaseLevel::NEWEST };
-    /// What it speaks by rule 4.
+    /// What this release speaks in a cluster below the oldest level (rule 4).
     pub const ONLY_NEWEST: Spoken = Spoken { oldest: ReleaseLevel::NEWEST, ..Spoken::OWN };
 }
 

@@ -278,7 +278,7 @@ impl Round<'_> {
                 None => RoundError::Closed,
             });
         }
-        // The hold does not bind `prune --stopped`.
+        // `prune --stopped` deletes files in spite of the hold.
         for (chain, tip) in manifest.keyspaces.iter().flat_map(Saved::chains) {
             if tip.segment.is_some() && !Chain::list(store, chain).await?.seems_whole(tip) {
                 return Err(store.error(&chain.path(), "has lost a file while the backup was made").into());

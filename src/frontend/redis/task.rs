@@ -63,7 +63,7 @@ impl Task {
     pub fn of_command(scope: &Scope, spec: &'static Spec, args: Vec<Bytes>) -> Result<Task, Reply> {
         spec.check_arity(args.len())?;
         spec.check_keys(&args)?;
-        // Without a transaction, these have a task of their own.
+        // A rename needs no transaction if it names one key twice, or if transactions are loose.
         if matches!(spec.name, "rename" | "renamenx")
             && (scope.server.loose_transactions || args[1] == args[2])
         {

@@ -13,8 +13,9 @@ use crate::storage::{Storage, schema};
 /// The engine writes files that releases below this level would take for damage.
 const ENGINE_LEVEL: ReleaseLevel = ReleaseLevel(7);
 
-/// Must be called before the storage is opened, because that may write. A directory of the first level has
-/// either no data yet, or that of sled, whose files have not changed.
+/// Makes the releases that can't read today's engine files refuse the directory. Call this before the
+/// storage is opened, because that may write such files. A directory of the first level is left alone: it
+/// either has no data yet, or uses sled.
 pub fn mark_before_opening(dir: &DataDir) -> Result<(), DataDirError> {
     let mark = dir.level_mark();
     if ReleaseLevel::FIRST < mark.level() && mark.level() < ENGINE_LEVEL {
@@ -23,7 +24,8 @@ pub fn mark_before_opening(dir: &DataDir) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Must be called before the node stores a record.
+/// Makes all older releases refuse a directory that has served in such a cluster. Call this before the node
+/// stores a record.
 pub fn mark_at_start(dir: &DataDir, storage: &dyn Storage, map: &ClusterMap) -> Result<(), StartError> {
     let is_admitted = storage.get(&schema::meta_key(schema::META_ADMITTED))?.is_some();
     if is_admitted && map.needs_full_stop(true) {
@@ -37,7 +39,8 @@ pub fn mark_at_start(dir: &DataDir, storage: &dyn Storage, map: &ClusterMap) -> 
     Ok(())
 }
 
-/// For a new data directory. It has made its links before it knew the level of the cluster.
+/// Does the same for a new directory, or fails if it has a link to an older release. Its node has made that
+/// link before it knew the level of the cluster.
 pub async fn check_admission(maps: &Maps, links: &Links) -> Result<(), StartError> {
     let map = maps.current();
     if !map.needs_full_stop(true) {

@@ -121,7 +121,7 @@ impl Introduction for Links {
     }
 
     fn agree(&self, theirs: ReleaseLevel) -> Result<(), Disagreement> {
-        // A node that speaks only newer protocols refuses this one by itself.
+        // The other node's oldest protocol is not known here. If it is too new, that node refuses the link.
         let theirs = Spoken { oldest: ReleaseLevel::FIRST, newest: theirs };
         let own = self.spoken();
         agree(own, theirs, self.map.borrow().level)

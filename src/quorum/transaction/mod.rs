@@ -41,7 +41,7 @@
 //!
 //! Data from below level 14 can have half-done transactions whose runner first *opened* the record, and whose
 //! holds name no runner. Others *abort* such a record instead of a ban. After all releases, one more write
-//! *finishes* the record, which may then be purged. Both kinds of attempts can meet in one record.
+//! *finishes* the record, which may then be purged. A retry by today's runner uses the same record.
 //!
 //! [`runner`] and [`finisher`] are the machines, [`ledger`] has the record, and [`bans`] has rule 13.
 //! `src/version/cas/draft.rs` takes and releases a hold. `src/node/requests/transaction/mod.rs` and `src/node/consensus/holds.rs` drive

@@ -88,7 +88,7 @@ fn client(channel: Channel) -> PeerClient<Channel> {
 /// Why a call about the cluster map has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// Rule 4 of `src/ring/release.rs`.
+    /// A node of this release can't run beside the answering node (rule 4 of `src/ring/release.rs`).
     #[error(
         "the cluster has format level {0}, which is too low for a rolling upgrade, and its node runs an older \
          release. Upgrade all nodes by a full stop: see docs/upgrading.md"
